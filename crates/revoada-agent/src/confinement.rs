@@ -28,7 +28,7 @@ pub(crate) const ENTER_PREFIX: &str = "TASK_";
 /// The exit code of a command that cannot start, as a shell has it.
 const CANNOT_START: u8 = 127;
 
-/// The surroundings of a task's processes. By default they are those of the node.
+/// The confinement of a task's processes. By default it is that of the node.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct TaskConfinement {
@@ -138,7 +138,7 @@ impl TaskConfinement {
             .map_err(|error| format!("cannot become user {:?}: {error}", user.name))
     }
 
-    /// Moves this process into the surroundings of a running task, with these of its namespaces.
+    /// Moves this process into the confinement of a running task, with these of its namespaces.
     fn join(&self, namespaces: &[File]) -> Result<(), String> {
         self.join_cgroups()?;
         for namespace in namespaces {

@@ -1,8 +1,8 @@
 //! The drivers `docker` and `podman`, which are one: containers by whichever engine answers on the machine.
 //!
-//! A start takes three calls of the engine's command: a look at the image, `create`, and `start --attach`, which the task's
-//! supervisor runs and which has the container's output and exit code. Rejected: a single `run`, whose refusals would land in
-//! the task's log instead of its events.
+//! A start takes three calls of the engine's command: a check of the image, `create`, and `start --attach`, which the
+//! task's supervisor runs and which has the container's output and exit code. Rejected: a single `run`, whose refusals
+//! would land in the task's log instead of its events.
 
 mod arguments;
 mod credentials;
@@ -79,7 +79,7 @@ pub(crate) struct ContainerDrivers {
     networks: Mutex<BTreeMap<WorkId, Arc<SharedNetwork>>>,
 }
 
-/// The result of a look at the engine.
+/// The result of a check of the engine.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct EngineFingerprint {
     /// Both drivers; empty without an engine.

@@ -95,7 +95,7 @@ pub(crate) trait TaskDriver: Send + Sync {
     /// Prepares one start of a task. Dropping the future ends the programs that it runs.
     async fn prepare(&self, task: &TaskContext, progress: TaskProgress<'_>) -> Result<TaskLaunch, TaskSetupError>;
 
-    /// Returns the surroundings in which the supervisor starts `run`, and creates their cgroups. It blocks.
+    /// Returns the confinement in which the supervisor starts `run`, and creates its cgroups. It blocks.
     fn confine(&self, _task: &TaskContext, _progress: TaskProgress<'_>) -> Result<TaskConfinement, String> {
         Ok(TaskConfinement::default())
     }

@@ -13,7 +13,7 @@ use crate::settings::AgentSettings;
 use crate::task::{AllocationContext, TaskContext};
 
 /// The longest wait for a condition.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
+pub(crate) const WAIT_MAX: Duration = Duration::from_secs(20);
 
 /// The task `t` of the group `g` of the job `web`.
 pub(crate) struct SampleTask {

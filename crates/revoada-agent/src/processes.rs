@@ -84,8 +84,8 @@ impl ProcessDriver {
         }
     }
 
-    /// Returns the surroundings of a task, without its cgroups. It blocks.
-    fn surroundings(self, task: &TaskContext) -> Result<TaskConfinement, String> {
+    /// Returns the confinement of a task, without its cgroups. It blocks.
+    fn confinement(self, task: &TaskContext) -> Result<TaskConfinement, String> {
         if self == Self::Raw && !task.spec.volume_mounts.is_empty() {
             return Err(
                 "raw_exec cannot mount volumes: use the volume's path on the node, or the driver exec".to_owned(),
@@ -169,7 +169,7 @@ impl ProcessDriver {
                 arguments: arguments
                     .map(|value| value.as_str().map_or_else(|| value.to_string(), str::to_owned))
                     .collect(),
-                env: self.environment(task, self.surroundings(task)?.user.as_ref()),
+                env: self.environment(task, self.confinement(task)?.user.as_ref()),
                 folder: Some(task.folder.clone()),
             },
             stop_signal: signals::parse(signal.unwrap_or("SIGINT"))?.name,
@@ -256,7 +256,7 @@ impl TaskDriver for ProcessDriver {
     }
 
     fn confine(&self, task: &TaskContext, progress: TaskProgress<'_>) -> Result<TaskConfinement, String> {
-        let mut confinement = self.surroundings(task)?;
+        let mut confinement = self.confinement(task)?;
         let limits = self.limits(task);
         confinement.cgroups = cgroups::create(&cgroup_name(task), limits.is_some());
         if let Some(message) =
@@ -270,7 +270,7 @@ impl TaskDriver for ProcessDriver {
     async fn exec(&self, task: &RunningTask, command: &[String], _: bool) -> Result<CommandLine, String> {
         let (driver, pid, task, command) = (*self, task.pid, task.task.clone(), command.to_vec());
         task::blocking(move || {
-            let mut confinement = driver.surroundings(&task)?;
+            let mut confinement = driver.confinement(&task)?;
             confinement.cgroups = cgroups::existing(&cgroup_name(&task));
             let env = driver.environment(&task, confinement.user.as_ref()).into_iter();
             let described = serde_json::to_string(&confinement).map_err(|error| error.to_string())?;

@@ -12,7 +12,7 @@ pub enum Bug {
     AcknowledgesBeforeSync,
     /// A vote is not written to the disk (Raft §5.2).
     ForgetsTheVote,
-    /// A vote is given without a look at the candidate's log (Raft §5.4.1).
+    /// A vote is given without a check of the candidate's log (Raft §5.4.1).
     VotesForAnybody,
     /// A role change may follow another at once.
     SkipsDamping,

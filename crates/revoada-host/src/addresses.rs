@@ -136,7 +136,7 @@ impl SeedSource for ConfiguredAddresses {
 
 /// Announces this node's address whenever it changes. Runs for ever.
 pub(crate) async fn watch(addresses: Arc<ConfiguredAddresses>, member: Arc<ClusterMember>) {
-    keep_checking(&addresses, &|| look(&addresses, &member)).await;
+    keep_checking(&addresses, &|| announce_if_changed(&addresses, &member)).await;
 }
 
 /// As [`watch`], for an untrusted node. Its next connection announces the address.
@@ -148,7 +148,7 @@ pub(crate) async fn watch_untrusted(
 ) {
     let look = || {
         let members = node.contacts(|contacts| contacts.addresses.clone());
-        if look_among(&addresses, &own, members).is_some() {
+        if discover_among(&addresses, &own, members).is_some() {
             transport.end_all();
         }
     };
@@ -159,7 +159,7 @@ async fn keep_checking(addresses: &ConfiguredAddresses, look: &(dyn Fn() + Sync)
     if addresses.fixed.is_some() {
         return std::future::pending().await;
     }
-    let mut ticks = tokio::time::interval(Duration::from_millis(limits::ADDRESS_LOOK_MS));
+    let mut ticks = tokio::time::interval(Duration::from_millis(limits::ADDRESS_POLL_MS));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
@@ -168,8 +168,8 @@ async fn keep_checking(addresses: &ConfiguredAddresses, look: &(dyn Fn() + Sync)
 }
 
 /// Announces this node's address if it has changed.
-pub(crate) fn look(addresses: &ConfiguredAddresses, member: &ClusterMember) {
-    let before = look_among(addresses, member.address(), member.book().addresses_of(|_| true));
+pub(crate) fn announce_if_changed(addresses: &ConfiguredAddresses, member: &ClusterMember) {
+    let before = discover_among(addresses, member.address(), member.book().addresses_of(|_| true));
     if before.is_some_and(|before| !is_here(before.ip())) {
         // They lead nowhere, and their users would wait for a timeout.
         member.transport().end_all();
@@ -177,7 +177,7 @@ pub(crate) fn look(addresses: &ConfiguredAddresses, member: &ClusterMember) {
 }
 
 /// Sets the address at which `peers` reach this node. Returns the one before, if it has changed.
-fn look_among(
+fn discover_among(
     addresses: &ConfiguredAddresses,
     own: &OwnAddress,
     peers: BTreeMap<NodeId, SocketAddr>,

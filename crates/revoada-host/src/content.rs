@@ -53,7 +53,7 @@ pub(crate) const CONTENT_FOLDER: &str = "content";
 
 /// Parts of a trusted node that its content uses.
 #[cfg_attr(not(feature = "content"), expect(dead_code, reason = "nothing uses them"))]
-pub(crate) struct ContentSurroundings<'a> {
+pub(crate) struct ContentDependencies<'a> {
     pub options: &'a NodeOptions,
     pub cluster_file: &'a ClusterFile,
     pub member: &'a ClusterMember,

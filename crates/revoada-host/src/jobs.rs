@@ -36,7 +36,7 @@ pub(crate) type MirroredRegistries = Arc<dyn Fn() -> Vec<UpstreamRegistry> + Sen
 
 /// Parts of a trusted node that its jobs use.
 #[cfg_attr(not(feature = "jobs"), expect(dead_code, reason = "nothing uses them"))]
-pub(crate) struct JobsSurroundings<'a> {
+pub(crate) struct JobsDependencies<'a> {
     pub options: &'a NodeOptions,
     pub cluster_file: &'a ClusterFile,
     pub member: &'a ClusterMember,

@@ -44,9 +44,9 @@ type ConnectionDiversion = Arc<dyn Fn(TcpStream) -> BoxFuture<'static, Option<Tc
 
 /// The way from the port of the HTTPS API to Kubernetes, for its users. It is empty on a node without Kubernetes.
 #[derive(Clone, Default)]
-pub(crate) struct KubernetesEntrance(Arc<OnceLock<ConnectionDiversion>>);
+pub(crate) struct KubernetesGateway(Arc<OnceLock<ConnectionDiversion>>);
 
-impl KubernetesEntrance {
+impl KubernetesGateway {
     /// Forwards a user's connection to Kubernetes until it ends. Returns any other connection unread.
     pub async fn divert(&self, stream: TcpStream) -> Option<TcpStream> {
         match self.0.get() {
@@ -82,7 +82,7 @@ pub(crate) fn fencing(
 
 /// Parts of a node that its Kubernetes uses.
 #[cfg_attr(not(feature = "kubernetes"), expect(dead_code, reason = "nothing uses them"))]
-pub(crate) struct KubernetesSurroundings<'a> {
+pub(crate) struct KubernetesDependencies<'a> {
     pub member: &'a ClusterMember,
     pub cluster_file: Arc<ClusterFile>,
     pub view: watch::Receiver<GossipView>,
@@ -98,5 +98,5 @@ pub(crate) struct KubernetesSurroundings<'a> {
     pub access: AccessControl,
     pub audit: AuditTrail,
     /// Receives the proxy for users.
-    pub entrance: KubernetesEntrance,
+    pub gateway: KubernetesGateway,
 }

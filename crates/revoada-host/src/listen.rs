@@ -118,7 +118,7 @@ impl ControlSocket {
     pub async fn close(&self) {
         self.stop.cancel();
         self.connections.close();
-        let goodbye = Duration::from_millis(limits::GOODBYE_MS_MAX);
+        let goodbye = Duration::from_millis(limits::CONNECTION_CLOSE_MS_MAX);
         drop(tokio::time::timeout(goodbye, self.connections.wait()).await);
     }
 }

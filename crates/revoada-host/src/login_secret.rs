@@ -27,7 +27,7 @@ pub(crate) async fn keep(consensus: Consensus, entropy: EntropySource) {
                 Err(error) => tracing::warn!(error, "cannot renew the secret that signs logins; retrying"),
             }
         }
-        tokio::time::sleep(Duration::from_millis(limits::LOGIN_SECRET_LOOK_MS)).await;
+        tokio::time::sleep(Duration::from_millis(limits::LOGIN_SECRET_POLL_MS)).await;
     }
 }
 

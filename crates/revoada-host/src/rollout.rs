@@ -70,7 +70,7 @@ pub(crate) const PROGRAMS_FOLDER: &str = "programs";
     not(all(feature = "content", feature = "jobs")),
     expect(dead_code, reason = "nothing uses them")
 )]
-pub(crate) struct RolloutSurroundings<'a> {
+pub(crate) struct RolloutDependencies<'a> {
     pub options: &'a NodeOptions,
     pub member: &'a ClusterMember,
     pub admin: Arc<dyn ClusterAdmin>,

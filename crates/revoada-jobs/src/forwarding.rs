@@ -23,7 +23,7 @@ use tokio::io::{AsyncWriteExt as _, DuplexStream};
 use tokio::time::Instant;
 
 use crate::caller::{CALLER_HEADER, ForwardedCaller};
-use crate::limits::{LEADER_LOOK, LEADER_WAIT_MAX};
+use crate::limits::{LEADER_POLL_INTERVAL, LEADER_WAIT_MAX};
 use crate::links::WorkLinkError;
 use crate::message::{NOT_LEADER, nomad_refusal, path, read_body, reroot};
 use crate::service::JobsService;
@@ -47,7 +47,7 @@ impl JobsService {
             if let Some(address) = self.roster().leader().and_then(|leader| self.roster().address(&leader)) {
                 return axum::Json(address.to_string()).into_response();
             }
-            tokio::time::sleep(LEADER_LOOK).await;
+            tokio::time::sleep(LEADER_POLL_INTERVAL).await;
         }
         no_leader()
     }
@@ -138,7 +138,7 @@ impl JobsService {
                     _ => {}
                 }
             }
-            tokio::time::sleep(LEADER_LOOK).await;
+            tokio::time::sleep(LEADER_POLL_INTERVAL).await;
         }
         no_leader()
     }

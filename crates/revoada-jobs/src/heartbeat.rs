@@ -15,7 +15,9 @@ use revoada_net::backoff::Backoff;
 use tokio::sync::{Notify, watch};
 
 use crate::assignment::StreamedAssignment;
-use crate::limits::{HEARTBEAT_FULL_BYTES, HEARTBEAT_STATES_MAX, HEARTBEAT_WAIT_MAX, LEADER_LOOK, SILENCE_MIN};
+use crate::limits::{
+    HEARTBEAT_FULL_BYTES, HEARTBEAT_STATES_MAX, HEARTBEAT_WAIT_MAX, LEADER_POLL_INTERVAL, SILENCE_MIN,
+};
 use crate::links::WorkLinks;
 use crate::message::{Heartbeat, HeartbeatAnswer, NOT_LEADER, encode, path, post, read_json};
 use crate::roster::WorkRoster;
@@ -54,7 +56,7 @@ impl AgentLink {
     async fn beat(&self) {
         let (mut fingerprint, mut states) = (self.agent.fingerprint(), self.agent.states());
         let mut known = AcknowledgedReports::default();
-        let (mut target, mut attempts, mut pauses) = (None, 0, Backoff::new(LEADER_LOOK, SILENCE_MIN / 4));
+        let (mut target, mut attempts, mut pauses) = (None, 0, Backoff::new(LEADER_POLL_INTERVAL, SILENCE_MIN / 4));
         loop {
             let Some(to) = target.or_else(|| self.guess(attempts)) else {
                 pauses.wait().await;
@@ -139,7 +141,7 @@ impl AgentLink {
                 let Some(leader) = leader else {
                     return std::future::pending().await;
                 };
-                let mut pauses = Backoff::new(LEADER_LOOK, SILENCE_MIN);
+                let mut pauses = Backoff::new(LEADER_POLL_INTERVAL, SILENCE_MIN);
                 loop {
                     if let Err(error) = self.receive(leader.node, &mut pauses).await {
                         tracing::debug!(%error, "this node's allocation stream has closed");

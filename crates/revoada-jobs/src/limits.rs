@@ -15,15 +15,15 @@ pub const HEARTBEAT_STATES_MAX: usize = 128;
 /// The size at which a heartbeat takes no further state.
 pub const HEARTBEAT_FULL_BYTES: usize = 128 << 10;
 /// The wait for the answer to a heartbeat after which a node whose roster has another leader, or none, asks for the leader.
-pub const LEADER_DOUBT_AFTER: Duration = Duration::from_millis(300);
+pub const LEADER_LOOKUP_AFTER: Duration = Duration::from_millis(300);
 /// The interval at which a node looks for a new leader while it has none, or while it waits for one.
-pub const LEADER_LOOK: Duration = Duration::from_millis(25);
+pub const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// The longest wait of a request for a leader, as in Nomad.
 pub const LEADER_WAIT_MAX: Duration = Duration::from_secs(5);
 /// The interval at which the leader looks for silent nodes.
-pub const LIVENESS_LOOK: Duration = Duration::from_millis(100);
+pub const LIVENESS_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The interval at which it compares its nodes and jobs with the cluster's members and resources.
-pub const CLUSTER_LOOK: Duration = Duration::from_millis(500);
+pub const CLUSTER_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The pause after a commit that failed.
 pub const COMMIT_PAUSE: Duration = Duration::from_millis(200);
 /// The most commands in one commit.

@@ -6,7 +6,7 @@
 use revoada_attest::NodeId;
 use tokio::time::{sleep, timeout};
 
-use crate::limits::{LEADER_DOUBT_AFTER, LEADER_LOOK, SILENCE_MIN};
+use crate::limits::{LEADER_LOOKUP_AFTER, LEADER_POLL_INTERVAL, SILENCE_MIN};
 use crate::roster::WorkRoster;
 
 /// The requests with which an agent looks for the leader.
@@ -26,7 +26,7 @@ pub async fn successor_of(silent: NodeId, me: NodeId, roster: &dyn WorkRoster, q
     let before = roster.leader();
     let elected = async {
         loop {
-            sleep(LEADER_LOOK).await;
+            sleep(LEADER_POLL_INTERVAL).await;
             let is_new = |leader: &NodeId| *leader != silent && Some(*leader) != before;
             if let Some(leader) = roster.leader().filter(is_new) {
                 return leader;
@@ -37,7 +37,7 @@ pub async fn successor_of(silent: NodeId, me: NodeId, roster: &dyn WorkRoster, q
         // Not all nodes ask the same one.
         let mut turn = usize::from(me.as_bytes()[0]);
         loop {
-            sleep(LEADER_DOUBT_AFTER).await;
+            sleep(LEADER_LOOKUP_AFTER).await;
             let mut others = roster.leader().map_or_else(|| roster.trusted(), |leader| vec![leader]);
             others.retain(|other| *other != silent);
             turn += 1;
@@ -135,23 +135,26 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_heartbeat_turns_to_a_leader_that_was_elected_before_it() {
         let took = DoubtedCluster::new(Some(OTHER), OTHER, true).time_to_turn().await;
-        assert_eq!(took, Some(LEADER_DOUBT_AFTER));
+        assert_eq!(took, Some(LEADER_LOOKUP_AFTER));
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_heartbeat_turns_at_once_to_a_leader_that_is_elected_while_it_waits() {
         let cluster = DoubtedCluster::new(Some(SILENT), OTHER, true);
         let elect = async {
-            sleep(LEADER_LOOK / 2).await;
+            sleep(LEADER_POLL_INTERVAL / 2).await;
             *cluster.in_roster.lock() = Some(OTHER);
         };
-        assert_eq!(tokio::join!(cluster.time_to_turn(), elect).0, Some(LEADER_LOOK));
+        assert_eq!(
+            tokio::join!(cluster.time_to_turn(), elect).0,
+            Some(LEADER_POLL_INTERVAL)
+        );
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_node_without_a_leader_in_its_roster_asks_past_a_dead_member() {
         let took = DoubtedCluster::new(None, OTHER, true).time_to_turn().await;
-        assert_eq!(took, Some(2 * LEADER_DOUBT_AFTER + SILENCE_MIN));
+        assert_eq!(took, Some(2 * LEADER_LOOKUP_AFTER + SILENCE_MIN));
     }
 
     #[tokio::test(start_paused = true)]

@@ -28,7 +28,7 @@ use crate::InvalidJob;
 use fields::{ComposeField, ComposeReport};
 pub use files::{ComposeEntry, ComposeFiles, ComposeFolder};
 
-/// A Compose file with its surroundings.
+/// A Compose file with its context.
 #[derive(Clone, Copy)]
 pub struct ComposeInput<'a> {
     /// The text of the file.

@@ -57,7 +57,7 @@ pub(super) async fn acceptor(host: &KubernetesHost) -> TlsAcceptor {
     loop {
         match tls.config(&[]) {
             Ok(config) => return TlsAcceptor::from(config),
-            Err(_) => sleep(limits::PROGRAMS_LOOK).await,
+            Err(_) => sleep(limits::COMPONENTS_POLL).await,
         }
     }
 }

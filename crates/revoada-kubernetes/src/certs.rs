@@ -32,7 +32,7 @@ async fn status(State(host): State<Arc<KubernetesHost>>) -> Response {
 
 async fn change(State(host): State<Arc<KubernetesHost>>, Query(wanted): Query<CertsWanted>) -> Response {
     let half = Duration::from_secs(wanted.overlap_s);
-    if !(limits::KUBERNETES_OVERLAP_MIN..=limits::KUBERNETES_AUTHORITY_CHANGED).contains(&half) {
+    if !(limits::KUBERNETES_OVERLAP_MIN..=limits::KUBERNETES_CA_ROTATE_BEFORE).contains(&half) {
         let message = format!(
             "the overlap must be at least {}, because components have to restart meanwhile, and at most a year",
             humantime::format_duration(limits::KUBERNETES_OVERLAP_MIN)

@@ -46,7 +46,7 @@ impl ComponentConditions {
     pub fn fails_if_lasting(&self, part: &'static str, why: &str) {
         let now_ms = (self.clock_ms)();
         let since_ms = *self.failing_since_ms.lock().entry(part).or_insert(now_ms);
-        if Duration::from_millis(now_ms.saturating_sub(since_ms)) >= limits::PROGRAM_AWAY_MAX {
+        if Duration::from_millis(now_ms.saturating_sub(since_ms)) >= limits::COMPONENT_UNAVAILABLE_MAX {
             self.fails(part, why);
         }
     }
@@ -54,13 +54,13 @@ impl ComponentConditions {
     /// Reports a problem that was repaired, with a remedy in case it comes again. It stays listed for a while.
     pub fn report_repaired(&self, part: &'static str, what: &str) {
         self.fails(part, what);
-        let lasts_ms = milliseconds(limits::PROGRAM_STEADY);
+        let lasts_ms = milliseconds(limits::COMPONENT_STABLE_AFTER);
         self.until_ms.lock().insert(part, (self.clock_ms)() + lasts_ms);
     }
 
     /// Sets the state of a part and the reason for it. Returns true if that is a change.
     pub fn set_state(&self, part: &'static str, state: ProgramState, why: &str) -> bool {
-        let detail = &why[..why.floor_char_boundary(limits::PROGRAM_DETAIL_BYTES_MAX)];
+        let detail = &why[..why.floor_char_boundary(limits::COMPONENT_DETAIL_BYTES_MAX)];
         let mut reported = self.reported.lock();
         let before = reported.get(part);
         if before.is_some_and(|before| before.state == state && before.detail == detail) {
@@ -129,14 +129,19 @@ mod tests {
         let (conditions, clock) = conditions();
         conditions.report_repaired("a", "it was changed");
         assert_eq!(conditions.beside(&[]).len(), 1);
-        clock.fetch_add(limits::PROGRAM_STEADY.as_millis() as u64, Ordering::Relaxed);
+        clock.fetch_add(limits::COMPONENT_STABLE_AFTER.as_millis() as u64, Ordering::Relaxed);
         assert_eq!(conditions.beside(&[]), []);
     }
 
     #[test]
     fn a_transient_failure_is_reported_only_if_it_lasts() {
         let (conditions, clock) = conditions();
-        let wait = || clock.fetch_add(limits::PROGRAM_AWAY_MAX.as_millis() as u64 - 1, Ordering::Relaxed);
+        let wait = || {
+            clock.fetch_add(
+                limits::COMPONENT_UNAVAILABLE_MAX.as_millis() as u64 - 1,
+                Ordering::Relaxed,
+            )
+        };
         conditions.fails_if_lasting("a", "there is no leader");
         wait();
         conditions.fails_if_lasting("a", "there is no leader");
@@ -156,13 +161,17 @@ mod tests {
         clock.store(8, Ordering::Relaxed);
         assert!(!conditions.set_state("a", ProgramState::Failing, "it is taken"));
         assert!(conditions.set_state("a", ProgramState::Failing, "it is taken by b"));
-        conditions.set_state("c", ProgramState::Unused, &"ä".repeat(limits::PROGRAM_DETAIL_BYTES_MAX));
+        conditions.set_state(
+            "c",
+            ProgramState::Unused,
+            &"ä".repeat(limits::COMPONENT_DETAIL_BYTES_MAX),
+        );
         let reported = conditions.beside(&[]);
         assert_eq!(
             (reported[0].since_ms, reported[0].detail.as_str()),
             (7, "it is taken by b")
         );
-        assert!(reported[1].since_ms == 8 && reported[1].detail.len() <= limits::PROGRAM_DETAIL_BYTES_MAX);
+        assert!(reported[1].since_ms == 8 && reported[1].detail.len() <= limits::COMPONENT_DETAIL_BYTES_MAX);
         assert_eq!(conditions.beside(&reported[..1]), reported[1..]);
         conditions.works("c");
         assert_eq!(conditions.beside(&[]), reported[..1]);

@@ -206,10 +206,10 @@ impl KubernetesHost {
             }
             component_files.keys_at = written_at;
         }
-        let is_due = |compared: Instant| compared.elapsed() >= limits::PROGRAM_COMPARED;
+        let is_due = |compared: Instant| compared.elapsed() >= limits::COMPONENT_OUTDATED_POLL;
         if component_files.compared.is_none_or(is_due) {
             component_files.compared = Some(Instant::now());
-            if let Some(path) = files.mend(&self.place, self.now())? {
+            if let Some(path) = files.repair(&self.place, self.now())? {
                 let why = format!(
                     "{} was changed by somebody else, and this node has restored it: Kubernetes trusts only the \
                      cluster's own CAs (`revoada certs status`)",
@@ -223,7 +223,7 @@ impl KubernetesHost {
 
     fn launch(&self, name: &'static str, tls: Arc<ClientConfig>) -> ComponentLaunch {
         let place = &self.place;
-        let patience = self.cluster_file.declaration().strategy().consensus.election_timeout;
+        let election_timeout = self.cluster_file.declaration().strategy().consensus.election_timeout;
         let (arguments, address, path, address_from) = match name {
             KUBE_APISERVER => (
                 flags::api_server(place, self.webhook.is_some() && self.users_unserved().is_none()),
@@ -232,13 +232,13 @@ impl KubernetesHost {
                 "kubernetes.api_server",
             ),
             KUBE_CONTROLLER_MANAGER => (
-                flags::controller_manager(place, patience),
+                flags::controller_manager(place, election_timeout),
                 place.controller_manager,
                 "/healthz",
                 "kubernetes.controller_manager",
             ),
             _ => (
-                flags::scheduler(place, patience),
+                flags::scheduler(place, election_timeout),
                 place.scheduler,
                 "/readyz",
                 "kubernetes.scheduler",
@@ -286,7 +286,7 @@ impl KubernetesHost {
     /// Looks for the binaries on a node that may need them at any moment. A promotion then does not have to ask them
     /// for their versions, and missing ones are reported in time.
     pub(super) fn prepare(self: &Arc<Self>, looked_for: &mut Option<Instant>) {
-        if looked_for.is_some_and(|looked| looked.elapsed() < limits::PROGRAM_COMPARED) {
+        if looked_for.is_some_and(|looked| looked.elapsed() < limits::COMPONENT_OUTDATED_POLL) {
             return;
         }
         *looked_for = Some(Instant::now());

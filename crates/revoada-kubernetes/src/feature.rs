@@ -39,7 +39,7 @@ impl NodeFeature for KubernetesFeature {
     }
 
     fn warning(&self, now_ms: u64) -> Option<HealthCheck> {
-        let detail = keeper::complaint(&self.consensus, now_ms)?;
+        let detail = keeper::expiry_warning(&self.consensus, now_ms)?;
         Some(HealthCheck {
             name: "certificates".to_owned(),
             ok: false,

@@ -139,7 +139,7 @@ impl KubernetesKeyFiles {
 
     /// Writes all files again if one has changed, and returns the path of that one. An API server that reads a foreign
     /// CA refuses all clients.
-    pub fn mend(
+    pub fn repair(
         &self,
         place: &KubernetesAddresses,
         now: SystemTime,
@@ -250,13 +250,13 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let now = SystemTime::now();
         let files = written(dir.path(), now);
-        assert_eq!(files.mend(&place(), now).unwrap(), None);
+        assert_eq!(files.repair(&place(), now).unwrap(), None);
         let authority = dir.path().join(KEYS).join("ca.crt");
         let before = fs::read(&authority).unwrap();
         fs::write(&authority, KubernetesKeys::mint(now).unwrap().authorities()).unwrap();
-        assert_eq!(files.mend(&place(), now).unwrap(), Some(authority.clone()));
+        assert_eq!(files.repair(&place(), now).unwrap(), Some(authority.clone()));
         assert_eq!(fs::read(&authority).unwrap(), before);
-        assert_eq!(files.mend(&place(), now).unwrap(), None);
+        assert_eq!(files.repair(&place(), now).unwrap(), None);
     }
 
     #[test]

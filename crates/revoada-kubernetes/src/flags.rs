@@ -373,11 +373,11 @@ mod tests {
     fn flags_that_the_nodes_set_are_reserved() {
         const ADDED: [&str; 2] = ["enable-admission-plugins", "feature-gates"];
         let place = place("a", "10.0.0.1:7100", "").unwrap();
-        let patience = Duration::from_secs(1);
+        let election_timeout = Duration::from_secs(1);
         for (program, flags) in [
             ("kube-apiserver", api_server(&place, false)),
-            ("kube-controller-manager", controller_manager(&place, patience)),
-            ("kube-scheduler", scheduler(&place, patience)),
+            ("kube-controller-manager", controller_manager(&place, election_timeout)),
+            ("kube-scheduler", scheduler(&place, election_timeout)),
         ] {
             for flag in flags {
                 let name = flag.trim_start_matches('-').split('=').next().unwrap();

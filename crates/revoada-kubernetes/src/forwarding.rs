@@ -120,7 +120,7 @@ async fn by_whoever_has_keys(State(host): State<Arc<KubernetesHost>>, request: R
     match host.holder_of_keys() {
         Some(leader) => {
             let uri = request.uri().to_string();
-            host.pass_on(leader, request.method(), &uri, limits::PASSED_ON_MAX)
+            host.pass_on(leader, request.method(), &uri, limits::FORWARDED_CALL_TIMEOUT)
                 .await
         }
         None => next.run(request).await,
@@ -139,7 +139,9 @@ impl KubernetesHost {
     /// Reads one of the routes for other nodes, on a node that has the keys.
     pub(super) async fn ask_with_keys(self: &Arc<Self>, uri: &str) -> Response {
         if let Some(leader) = self.holder_of_keys() {
-            return self.pass_on(leader, &Method::GET, uri, limits::PASSED_ON_MAX).await;
+            return self
+                .pass_on(leader, &Method::GET, uri, limits::FORWARDED_CALL_TIMEOUT)
+                .await;
         }
         let call = ForwardedCall {
             method: Method::GET.to_string(),

@@ -156,7 +156,7 @@ impl StoredKubernetesKeys {
 
     /// Returns true if the next step of a rotation is due, or if one has to begin because the CA expires soon.
     fn is_due(&self, now_ms: u64) -> bool {
-        let soon_ms = now_ms + milliseconds(limits::KUBERNETES_AUTHORITY_CHANGED);
+        let soon_ms = now_ms + milliseconds(limits::KUBERNETES_CA_ROTATE_BEFORE);
         match self.due_ms {
             Some(due_ms) => due_ms <= now_ms,
             None => self.valid_until_ms.is_some_and(|until_ms| until_ms < soon_ms),
@@ -191,11 +191,11 @@ pub(super) fn version_reached<R: Runtime>(consensus: &Consensus<R>) -> Option<St
 }
 
 /// Returns a warning if the CA of Kubernetes expires soon.
-pub(super) fn complaint<R: Runtime>(consensus: &Consensus<R>, now_ms: u64) -> Option<String> {
+pub(super) fn expiry_warning<R: Runtime>(consensus: &Consensus<R>, now_ms: u64) -> Option<String> {
     let stored = read_stored::<StoredKubernetesKeys, R>(consensus, space::KUBERNETES_KEYS)?.value;
     let until_ms = stored.ok()?.valid_until_ms?;
     // The cluster rotates it a year before.
-    let is_late = now_ms + milliseconds(limits::KUBERNETES_AUTHORITY_CHANGED) / 2 > until_ms;
+    let is_late = now_ms + milliseconds(limits::KUBERNETES_CA_ROTATE_BEFORE) / 2 > until_ms;
     let until = Timestamp::from_ms(until_ms).rfc3339_seconds();
     is_late.then(|| {
         format!(
@@ -285,7 +285,7 @@ pub(super) async fn poll_leader(host: Arc<KubernetesHost>, received: watch::Send
         if let Some(update) = ask(host.consensus.clone(), host.admissions.clone(), host.me).await {
             received.send_modify(|received| received.update(update, &host));
         }
-        sleep(limits::KUBERNETES_NODES_LOOK).await;
+        sleep(limits::KUBERNETES_NODES_POLL).await;
     }
 }
 
@@ -336,7 +336,7 @@ pub(super) async fn keep(host: Arc<KubernetesHost>) {
             Ok(()) => host.conditions.works(SEALED),
             Err(error) => host.conditions.fails_if_lasting(SEALED, &in_full(&error)),
         }
-        sleep(limits::KUBERNETES_KEYS_LOOK).await;
+        sleep(limits::KUBERNETES_KEYS_POLL).await;
     }
 }
 

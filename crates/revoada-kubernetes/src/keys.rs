@@ -285,13 +285,13 @@ impl CertificateAuthority {
         let mut parameters = Self::parameters(name);
         // The leader's clock may be ahead, and nothing can replace a CA that is not valid yet.
         parameters.not_before = SystemTime::UNIX_EPOCH.into();
-        parameters.not_after = (now + limits::KUBERNETES_AUTHORITY_VALID).into();
+        parameters.not_after = (now + limits::KUBERNETES_CA_VALID).into();
         let key = KeyPair::generate()?;
         Ok(Self {
             name: name.to_owned(),
             valid_ms: AuthorityValidity {
                 from_ms: since_1970_ms(now),
-                until_ms: since_1970_ms(now + limits::KUBERNETES_AUTHORITY_VALID),
+                until_ms: since_1970_ms(now + limits::KUBERNETES_CA_VALID),
             },
             cert: parameters.self_signed(&key)?.pem(),
             key: key.serialize_pem(),

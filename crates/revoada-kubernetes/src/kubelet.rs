@@ -137,7 +137,7 @@ fn is_same(file: &Path, copy: &Path) -> io::Result<bool> {
 }
 
 /// Checks if the machine has Pods, while a kubelet waits for them to leave.
-pub(super) async fn look_for_pods(host: Arc<KubernetesHost>) {
+pub(super) async fn check_for_pods(host: Arc<KubernetesHost>) {
     loop {
         let is_asked = !host.kubelet.waits().next.is_empty();
         let is_empty = is_asked
@@ -146,7 +146,7 @@ pub(super) async fn look_for_pods(host: Arc<KubernetesHost>) {
                 false
             });
         host.kubelet.is_empty.store(is_empty, Ordering::Relaxed);
-        sleep(limits::KUBERNETES_NODES_LOOK).await;
+        sleep(limits::KUBERNETES_NODES_POLL).await;
     }
 }
 

@@ -311,7 +311,7 @@ impl Kubernetes {
             if running.place.has_own_machine() {
                 beside.spawn_boxed(keeper::poll_leader(running.clone(), received_sender));
                 beside.spawn_boxed(nodes::keep(running.clone()));
-                beside.spawn_boxed(kubelet::look_for_pods(running.clone()));
+                beside.spawn_boxed(kubelet::check_for_pods(running.clone()));
                 beside.spawn_boxed(fencing::keep(running.clone()));
                 if !running.has_own_pod_network() {
                     beside.spawn_boxed(network::keep(running.clone()));
@@ -404,7 +404,7 @@ impl KubernetesHost {
         stop: CancellationToken,
     ) {
         let mut runs = RunningComponents::default();
-        let mut ticks = tokio::time::interval(limits::PROGRAMS_LOOK);
+        let mut ticks = tokio::time::interval(limits::COMPONENTS_POLL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
@@ -412,7 +412,7 @@ impl KubernetesHost {
                 _ = ticks.tick() => {}
             }
             let now = *knowledge.borrow();
-            self.look(&mut runs, now, &servers);
+            self.reconcile(&mut runs, now, &servers);
         }
         runs.programs.values().for_each(SupervisedComponent::stop);
         // The other nodes learn of it meanwhile, and send no more clients here. A component that takes too long is
@@ -427,7 +427,7 @@ impl KubernetesHost {
         self.delete_files(&mut runs.component_files);
     }
 
-    fn look(
+    fn reconcile(
         self: &Arc<Self>,
         runs: &mut RunningComponents,
         knowledge: RoleKnowledge,
@@ -473,7 +473,7 @@ impl KubernetesHost {
             self.delete_files(&mut runs.component_files);
         }
         self.renew(&mut runs.component_files);
-        runs.machine.look(self, &sight);
+        runs.machine.reconcile(self, &sight);
         let seen = self.seen(runs);
         self.report(runs, &seen);
         programs.insert(self.me, seen);
@@ -589,8 +589,8 @@ fn learn<R: Runtime>(consensus: Consensus<R>, sender: watch::Sender<RoleKnowledg
             };
             sender.send_replace(now);
             R::sleep(match now {
-                RoleKnowledge::Current => Duration::from_millis(limits::LEFT_OUT_LOOK_MS),
-                RoleKnowledge::Old | RoleKnowledge::LeftOut => limits::PROGRAMS_LOOK,
+                RoleKnowledge::Current => Duration::from_millis(limits::REPLICATION_POLL_MS),
+                RoleKnowledge::Old | RoleKnowledge::LeftOut => limits::COMPONENTS_POLL,
             })
             .await;
         }

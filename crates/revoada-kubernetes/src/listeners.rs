@@ -64,7 +64,7 @@ pub(super) async fn serve_api(
             () = host.aside.asked.notified() => {}
         }
         host.aside.done.notify_one();
-        sleep(limits::KUBERNETES_ASIDE).await;
+        sleep(limits::KUBERNETES_LISTENER_PAUSE).await;
     }
 }
 

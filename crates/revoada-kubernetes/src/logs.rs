@@ -134,7 +134,7 @@ impl ComponentLogStream {
             }
             tokio::select! {
                 () = self.host.stopping.cancelled() => return Ok(None),
-                () = sleep(limits::PROGRAM_LOG_LOOK) => {}
+                () = sleep(limits::COMPONENT_LOG_POLL) => {}
             }
         }
     }
@@ -169,7 +169,9 @@ impl KubernetesHost {
             (None, None) => String::new(),
         };
         let uri = format!("{PARTS_PATH}/{program}{which}");
-        let answer = self.pass_on(node, &Method::GET, &uri, limits::PROGRAM_ANSWER_MAX).await;
+        let answer = self
+            .pass_on(node, &Method::GET, &uri, limits::COMPONENT_PROBE_TIMEOUT)
+            .await;
         if answer.status() != StatusCode::OK {
             return Err(answer);
         }

@@ -86,7 +86,7 @@ impl PodComponents {
 
     /// Starts or adopts missing components, on a machine with a container runtime, and restarts outdated ones when it
     /// is this node's turn.
-    pub fn look(&mut self, host: &KubernetesHost, sight: &ComponentObservations<'_>) {
+    pub fn reconcile(&mut self, host: &KubernetesHost, sight: &ComponentObservations<'_>) {
         self.programs.retain(|program| !program.has_stopped());
         self.waits = host.kubelet.waits();
         let control_plane: Vec<_> = host.payloads.iter().map(|payload| payload.program).collect();
@@ -266,8 +266,8 @@ fn kubelet(host: &KubernetesHost, runtime: &Path) -> SupervisedComponent {
 fn greet(socket: &Path) -> io::Result<()> {
     const GREETING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
     let mut stream = UnixStream::connect(socket)?;
-    stream.set_read_timeout(Some(limits::PROGRAM_ANSWER_MAX))?;
-    stream.set_write_timeout(Some(limits::PROGRAM_ANSWER_MAX))?;
+    stream.set_read_timeout(Some(limits::COMPONENT_PROBE_TIMEOUT))?;
+    stream.set_write_timeout(Some(limits::COMPONENT_PROBE_TIMEOUT))?;
     let exchanged = stream.write_all(GREETING).and_then(|()| stream.read_exact(&mut [0; 9]));
     exchanged.map_err(|error| match error.kind() {
         io::ErrorKind::WouldBlock => io::Error::new(

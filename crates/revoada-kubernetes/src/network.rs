@@ -56,7 +56,7 @@ pub(super) async fn keep(host: Arc<KubernetesHost>) {
     loop {
         if machine::runtime(&host.place).is_some() {
             // Other programs that change the machine's network may remove parts of it.
-            let is_due = checked.is_none_or(|checked| checked.elapsed() >= limits::POD_NETWORK_CHECKED);
+            let is_due = checked.is_none_or(|checked| checked.elapsed() >= limits::POD_NETWORK_POLL);
             let mut done = Ok(());
             if is_due {
                 routes.clear();
@@ -69,7 +69,7 @@ pub(super) async fn keep(host: Arc<KubernetesHost>) {
                 Err(why) => host.conditions.fails(NETWORK, &why),
             }
         }
-        sleep(limits::KUBERNETES_NODES_LOOK).await;
+        sleep(limits::KUBERNETES_NODES_POLL).await;
     }
 }
 

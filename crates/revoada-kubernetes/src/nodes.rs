@@ -73,7 +73,7 @@ pub(super) async fn keep(host: Arc<KubernetesHost>) {
                 host.conditions.fails_if_lasting(NODE_OBJECTS, &why);
             }
         }
-        sleep(limits::KUBERNETES_NODES_LOOK).await;
+        sleep(limits::KUBERNETES_NODES_POLL).await;
     }
 }
 

@@ -90,7 +90,7 @@ pub(super) async fn serve(
 
 /// Forwards one connection to its end.
 pub(super) async fn pass(mut client: TcpStream, mut servers: watch::Receiver<ApiServerAddresses>, turn: usize) {
-    let found = timeout(limits::KUBERNETES_PATIENCE, connect(&mut servers, turn)).await;
+    let found = timeout(limits::KUBERNETES_READY_TIMEOUT, connect(&mut servers, turn)).await;
     // If there is no server in time, the connection is closed.
     let Ok(Some(ConnectedApiServer {
         stream: mut server,

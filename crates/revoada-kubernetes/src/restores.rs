@@ -1,8 +1,9 @@
 //! Restarts the controllers of Kubernetes when a snapshot is restored.
 //!
 //! A controller reloads its caches one after the other, so it would see restored Pods beside a StatefulSet from before the
-//! restore, and delete them and their volumes. Each node kills its own at the first look after it has applied the restore;
-//! a node that lags far behind the others may be too late. The API servers keep running: they act on nothing by themselves.
+//! restore, and delete them and their volumes. Each node kills its own at the first check after it has applied the
+//! restore; a node that lags far behind the others may be too late. The API servers keep running: they act on nothing
+//! by themselves.
 
 use revoada_core::keyspace::{Revision, space};
 use revoada_core::payloads::KUBE_APISERVER;

@@ -168,12 +168,12 @@ impl OwnAddress {
     }
 
     /// Continues above an announcement of this node's key that another process made: this node's disk was restored, or
-    /// its clock was wrong. It does so [`limits::ADDRESS_OUTDONE_MAX`] times, because a second machine with the same
+    /// its clock was wrong. It does so [`limits::ADDRESS_OVERRIDES_MAX`] times, because a second machine with the same
     /// key would answer each time.
-    pub fn outdo(&self, other: &SignedAddress) {
+    pub fn supersede(&self, other: &SignedAddress) {
         let mut announced = self.announced.lock();
         if other.version <= announced.newest.version
-            || announced.superseded >= limits::ADDRESS_OUTDONE_MAX
+            || announced.superseded >= limits::ADDRESS_OVERRIDES_MAX
             || !other.is_signed_by(&self.key.id())
         {
             return;
@@ -407,9 +407,9 @@ mod tests {
     #[test]
     fn a_node_continues_above_an_announcement_that_it_does_not_remember() {
         let own = OwnAddress::new(key(1), at(1), 5);
-        own.outdo(&announced(&key(2), 9, 100, 0));
+        own.supersede(&announced(&key(2), 9, 100, 0));
         assert_eq!(own.announced(), announced(&key(1), 1, 5, 0), "of another node");
-        own.outdo(&announced(&key(1), 9, 100, 7));
+        own.supersede(&announced(&key(1), 9, 100, 7));
         assert_eq!(own.announced(), announced(&key(1), 1, 101, 0));
         assert!(own.move_to(at(2)) && !own.move_to(at(2)));
         assert_eq!(own.announced(), announced(&key(1), 2, 101, 1));
@@ -419,8 +419,8 @@ mod tests {
     fn two_machines_with_one_key_do_not_raise_their_generations_forever() {
         let (one, other) = (OwnAddress::new(key(1), at(1), 5), OwnAddress::new(key(1), at(2), 6));
         for _ in 0..100 {
-            one.outdo(&other.announced());
-            other.outdo(&one.announced());
+            one.supersede(&other.announced());
+            other.supersede(&one.announced());
         }
         assert!(other.announced().version().generation < 100);
     }

@@ -114,11 +114,11 @@ mod armed {
     pub fn follow(file: PathBuf) {
         FOLLOWS.store(true, Ordering::SeqCst);
         let mut armed = String::new();
-        look(&file, &mut armed);
+        reload(&file, &mut armed);
         let watch = move || {
             loop {
                 std::thread::sleep(POLL_INTERVAL);
-                look(&file, &mut armed);
+                reload(&file, &mut armed);
             }
         };
         let started = std::thread::Builder::new()
@@ -129,7 +129,7 @@ mod armed {
         }
     }
 
-    fn look(file: &std::path::Path, armed: &mut String) {
+    fn reload(file: &std::path::Path, armed: &mut String) {
         let text = std::fs::read_to_string(file).unwrap_or_default();
         if text == *armed {
             return;

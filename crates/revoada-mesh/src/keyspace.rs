@@ -283,7 +283,7 @@ impl<R: Runtime> Keyspace for RaftKeyspace<R> {
 
     async fn changed(&self, revision: Revision) -> Option<Revision> {
         let mut applied = self.consensus.applied();
-        let look = Duration::from_millis(limits::LEFT_OUT_LOOK_MS);
+        let look = Duration::from_millis(limits::REPLICATION_POLL_MS);
         loop {
             // A node that was drained, or is no longer a standby, receives no entries, so this would never return.
             tokio::select! {

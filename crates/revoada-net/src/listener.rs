@@ -81,7 +81,7 @@ pub struct Connections<L: StreamListener> {
     places: Arc<Semaphore>,
     idle: Arc<Mutex<IdleConnections>>,
     /// A new connection that has no place yet.
-    newcomer: Option<L::Accepted>,
+    pending: Option<L::Accepted>,
     stop: CancellationToken,
 }
 
@@ -92,7 +92,7 @@ impl<L: StreamListener> Connections<L> {
             listener,
             places: Arc::new(Semaphore::new(most)),
             idle: Arc::default(),
-            newcomer: None,
+            pending: None,
             stop,
         }
     }
@@ -100,8 +100,8 @@ impl<L: StreamListener> Connections<L> {
     /// Waits for the next connection, with its place. None after the stop. Cancel-safe.
     pub async fn next(&mut self) -> Option<PlacedConnection<L::Accepted>> {
         let accepted = async {
-            if self.newcomer.is_none() {
-                self.newcomer = Some(accept(&mut self.listener).await);
+            if self.pending.is_none() {
+                self.pending = Some(accept(&mut self.listener).await);
             }
             let permit = match self.places.clone().try_acquire_owned() {
                 Ok(permit) => permit,
@@ -116,7 +116,7 @@ impl<L: StreamListener> Connections<L> {
                 activity: ConnectionActivity::new(&self.idle),
                 _permit: permit,
             };
-            let accepted = self.newcomer.take()?;
+            let accepted = self.pending.take()?;
             Some(PlacedConnection { accepted, place })
         };
         self.stop.run_until_cancelled(accepted).await?
@@ -258,7 +258,7 @@ impl ConnectionActivity {
 #[derive(Debug)]
 pub struct HandshakePlaces {
     places: Arc<Semaphore>,
-    patience: Duration,
+    grace: Duration,
     /// The start of each handshake, and its end by force, the oldest first.
     pending: VecDeque<(Instant, CancellationToken)>,
 }
@@ -273,11 +273,11 @@ pub struct HandshakePlace {
 }
 
 impl HandshakePlaces {
-    /// At most `most` handshakes at a time, each of which has `patience` while others wait.
-    pub fn new(most: usize, patience: Duration) -> Self {
+    /// At most `most` handshakes at a time, each of which has `grace` while others wait.
+    pub fn new(most: usize, grace: Duration) -> Self {
         Self {
             places: Arc::new(Semaphore::new(most)),
-            patience,
+            grace,
             pending: VecDeque::new(),
         }
     }
@@ -287,7 +287,7 @@ impl HandshakePlaces {
         self.pending.retain(|(_, over)| !over.is_cancelled());
         if let Some((since, over)) = self.pending.front() {
             let place = self.places.clone().acquire_owned();
-            match tokio::time::timeout_at(*since + self.patience, place).await {
+            match tokio::time::timeout_at(*since + self.grace, place).await {
                 Ok(place) => return place.unwrap_or_else(|_| unreachable!("it is never closed")),
                 Err(_) => over.cancel(),
             }

@@ -428,7 +428,7 @@ impl<R: Runtime> ClusterAdmin for NodeAdmin<R> {
     async fn status(&self) -> Result<ClusterStatus, AdminError> {
         // Each node checks an external backend for itself, and the operator has asked this one.
         let backend = match &self.backend {
-            Some(seen) => Some(seen.look::<R>(&self.store).await),
+            Some(seen) => Some(seen.poll::<R>(&self.store).await),
             None => None,
         };
         if !self.driver.consensus.view().leads

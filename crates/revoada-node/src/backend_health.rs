@@ -12,7 +12,7 @@ use tokio::sync::watch;
 
 /// Names of the checks that show if an external system is reachable. Others are about single resources or additional
 /// requirements.
-const OF_HEARING: [&str; 3] = ["reads", "mirror", "machine"];
+const REACHABILITY_CHECKS: [&str; 3] = ["reads", "mirror", "machine"];
 
 /// Checks if the external system is reachable, and returns the result as one check with the backend's name.
 pub async fn check_reachability(store: &dyn StoreBackend) -> HealthCheck {
@@ -20,7 +20,9 @@ pub async fn check_reachability(store: &dyn StoreBackend) -> HealthCheck {
 }
 
 fn summary(name: &str, checks: &[HealthCheck]) -> HealthCheck {
-    let checks = checks.iter().filter(|check| OF_HEARING.contains(&&*check.name));
+    let checks = checks
+        .iter()
+        .filter(|check| REACHABILITY_CHECKS.contains(&&*check.name));
     let ok = checks.clone().all(|check| check.ok);
     let matching = checks.filter(|check| check.ok == ok);
     HealthCheck {
@@ -52,7 +54,7 @@ impl BackendHealthCache {
     }
 
     /// Starts a check, unless one is running, and returns the newest result.
-    pub(crate) async fn look<R: Runtime>(self: &Arc<Self>, store: &Arc<dyn StoreBackend>) -> HealthCheck {
+    pub(crate) async fn poll<R: Runtime>(self: &Arc<Self>, store: &Arc<dyn StoreBackend>) -> HealthCheck {
         let mut last = self.last.subscribe();
         if !self.is_checking.swap(true, Ordering::Relaxed) {
             let (seen, store) = (Arc::clone(self), Arc::clone(store));

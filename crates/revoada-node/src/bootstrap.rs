@@ -12,7 +12,7 @@
 //! member that has joined: by its directory, by the addresses that it remembers, or, if it is the only initial
 //! member, as one of its seeds.
 //!
-//! A node waits [`limits::BOOTSTRAP_PATIENCE_MS`] for missing members. After that, a majority that includes the node
+//! A node waits [`limits::BOOTSTRAP_GRACE_MS`] for missing members. After that, a majority that includes the node
 //! itself is enough. The log reports the weaker protection, which ends once the missing members have been there. A node
 //! waits equally long for a candidate that it has voted for and that has sent nothing since, because it failed or lost
 //! its disk.
@@ -52,7 +52,7 @@ pub(crate) async fn run<R: Runtime>(
     let majority = cluster_file.initial_members().len() / 2 + 1;
     let confirmations_min = confirmations_min(cluster_file.initial_members().len());
     let mut confirmations = BTreeSet::new();
-    let patience = Duration::from_millis(limits::BOOTSTRAP_PATIENCE_MS);
+    let grace = Duration::from_millis(limits::BOOTSTRAP_GRACE_MS);
     let mut few_since = None;
     let mut voted_since = None;
     let (mut has_grown, mut has_reported_loss) = (false, false);
@@ -76,7 +76,7 @@ pub(crate) async fn run<R: Runtime>(
         if confirmations.len() + 1 >= majority {
             few_since.get_or_insert(now);
         }
-        let waited = few_since.is_some_and(|since| elapsed::<R>(since) >= patience);
+        let waited = few_since.is_some_and(|since| elapsed::<R>(since) >= grace);
         if waited && confirmations.len() < confirmations_min && !mine.confirmed {
             tracing::warn!(
                 "bootstrapping the cluster without all of its initial members: until the missing ones have joined, the \
@@ -129,7 +129,7 @@ pub(crate) async fn run<R: Runtime>(
             && first_voters.contains(&me)
         {
             let outcome = match consensus.bootstrap(&first_voters).await {
-                Ok(BootstrapResult::Voted) if elapsed::<R>(*voted_since.get_or_insert(now)) >= patience => {
+                Ok(BootstrapResult::Voted) if elapsed::<R>(*voted_since.get_or_insert(now)) >= grace => {
                     tracing::warn!(
                         "the candidate that this node voted for is down, and no member has a message from it: starting the \
                          bootstrap again"

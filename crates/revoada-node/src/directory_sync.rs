@@ -34,7 +34,7 @@ pub(crate) async fn keep<R: Runtime>(
     directory: Arc<StoredDirectory>,
     transport: Arc<NodeTransport<R>>,
 ) {
-    let mut ticks = PeriodicTimer::<R>::every(Duration::from_millis(limits::DIRECTORY_LOOK_MS));
+    let mut ticks = PeriodicTimer::<R>::every(Duration::from_millis(limits::DIRECTORY_POLL_MS));
     let mut behind = false;
     // The newest node may be a member that this one does not know yet, and refuses.
     let mut failed = BTreeSet::new();

@@ -222,7 +222,7 @@ impl<R: Runtime> Driver<R> {
             has_led |= raft.leads;
             if raft.leads || (has_led && is_planted(Bug::ActsWhenDeposed)) {
                 self.reconcile().await;
-                self.keep_house().await;
+                self.run_maintenance().await;
             } else {
                 self.why.lock().clear();
             }
@@ -233,7 +233,7 @@ impl<R: Runtime> Driver<R> {
         // Only durable positions count, or a healthy node would be refused after a crash: those that the node itself
         // reports as durable, and those that the leader knows to be synced there.
         for (id, peer) in self.view.borrow().iter() {
-            self.positions.saw(
+            self.positions.record(
                 *id,
                 DurablePosition {
                     term: peer.facts.kept_term,
@@ -241,10 +241,10 @@ impl<R: Runtime> Driver<R> {
                 },
             );
         }
-        self.positions.saw_replicated(&self.me, raft);
+        self.positions.record_replicated(&self.me, raft);
         // A leader has voted for itself on its own disk. One whose disk is older than that has lost what it acknowledged.
         if let Some(leader) = raft.leader.filter(|leader| *leader != self.me) {
-            self.positions.saw(
+            self.positions.record(
                 leader,
                 DurablePosition {
                     term: raft.term,
@@ -378,7 +378,8 @@ impl<R: Runtime> Driver<R> {
 
     /// Returns the time since which a node is down that gossip has never reported; none if it is not down. A node that
     /// has answered this one during the bootstrap or as its leader counts as down after the usual silence. One that has
-    /// never answered takes at least [`limits::UNHEARD_MS_MAX`] after this node's start and after it has joined.
+    /// never answered takes at least [`limits::FIRST_CONTACT_GRACE_MS`] after this node's start and after it has
+    /// joined.
     ///
     /// The usual silence counts on a leader only, and from the start of its leadership, because only a leader contacts
     /// all nodes.
@@ -398,8 +399,10 @@ impl<R: Runtime> Driver<R> {
         // Another leader's clock may have been ahead.
         let member_for = joined_ms.map(|joined_ms| Duration::from_millis((self.clock_ms)().abs_diff(joined_ms)));
         let awaited_since = member_for.map_or(self.started, |member_for| self.started.max(now - member_for));
-        let was_never_reached =
-            elapsed::<R>(awaited_since) > self.silence_min.max(Duration::from_millis(limits::UNHEARD_MS_MAX));
+        let was_never_reached = elapsed::<R>(awaited_since)
+            > self
+                .silence_min
+                .max(Duration::from_millis(limits::FIRST_CONTACT_GRACE_MS));
         fell_silent.or(was_never_reached.then_some(awaited_since))
     }
 
@@ -679,7 +682,7 @@ impl<R: Runtime> Driver<R> {
     }
 
     /// Compacts the history, and revokes expired leases, whose TTLs it restarts once in each term.
-    async fn keep_house(&self) {
+    async fn run_maintenance(&self) {
         let (now_ms, term) = (self.consensus.own_time_ms(), self.consensus.term());
         let has_renewed = self.direct_contacts.lock().renewed_in == term;
         let operations = self.consensus.read(|state| {
@@ -716,7 +719,7 @@ impl<R: Runtime> Driver<R> {
     fn expired(&self, keyspace: &revoada_core::keyspace::KeyspaceView) -> Option<KeyspaceOperation> {
         let ExpiredLeases { ids, now_ms } = self
             .consensus
-            .expired_leases(keyspace, limits::LEASES_ENDED_PER_TICK_MAX);
+            .expired_leases(keyspace, limits::LEASES_EXPIRED_PER_TICK_MAX);
         let ends = ids.iter().filter_map(|id| keyspace.lease(*id));
         let ends = ends.map(|lease| lease.expires_at_ms).collect();
         (!ids.is_empty()).then_some(KeyspaceOperation::LeaseExpire { ids, ends, now_ms })

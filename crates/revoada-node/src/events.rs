@@ -130,7 +130,7 @@ impl ObservedEvents {
         self.events.iter().cloned().collect()
     }
 
-    /// Notes the time of the first check. A later failure is new, even if it ends before the first look at the roles.
+    /// Notes the time of the first check. A later failure is new, even if it ends before the first check of the roles.
     pub fn see_time(&mut self, now_ms: u64) {
         self.started_ms.get_or_insert(now_ms);
     }
@@ -364,7 +364,7 @@ mod tests {
         assert_eq!(lines(&observed), ["node-down node-7 ", "node-back node-7 "]);
         assert_eq!(observed.events()[0].time, "1970-01-01T00:00:01.100Z");
 
-        // At its first look, a node reports only a failure that began after its start.
+        // At its first check, a node reports only a failure that began after its start.
         for (started_ms, events) in [(1_000, 2), (1_500, 0)] {
             let mut observed = ObservedEvents::default();
             observed.see_time(started_ms);

@@ -98,7 +98,7 @@ impl<R: Runtime> ConnectionGate for NodeGate<R> {
         if let Some(consensus) = &*self.consensus.read()
             && consensus.summary().leads
         {
-            self.positions.saw_replicated(&self.me, &consensus.view());
+            self.positions.record_replicated(&self.me, &consensus.view());
         }
         self.positions.all()
     }
@@ -116,12 +116,12 @@ impl<R: Runtime> ConnectionGate for NodeGate<R> {
             && self.cluster_file.initial_members().contains_key(peer)
             && hello.shown.disk != DiskId::default()
         {
-            self.positions.saw_disk(*peer, hello.shown.disk);
+            self.positions.record_disk(*peer, hello.shown.disk);
         }
         if decided.is_ok() {
             self.book.met(*peer, hello);
             if let Some(known) = &hello.your_address {
-                self.address.outdo(known);
+                self.address.supersede(known);
             }
         }
         decided
@@ -424,7 +424,7 @@ mod tests {
     fn the_gate_accepts_or_refuses_a_peer_by_the_committed_state() {
         let dir = tempfile::tempdir().unwrap();
         let gate = gate(dir.path());
-        gate.positions.saw(id(2), DurablePosition { term: 5, index: 100 });
+        gate.positions.record(id(2), DurablePosition { term: 5, index: 100 });
         let cases = [
             (2, (5, 100), None, Ok(())),
             (7, (5, 100), None, Err(NodeRefusalKind::UnknownKey)),
@@ -458,11 +458,11 @@ mod tests {
     fn a_hello_is_compared_with_the_positions_known_before_it_was_sent() {
         let dir = tempfile::tempdir().unwrap();
         let gate = gate(dir.path());
-        gate.positions.saw(id(2), DurablePosition { term: 5, index: 100 });
+        gate.positions.record(id(2), DurablePosition { term: 5, index: 100 });
         let before = gate.known_positions();
         // The hello is on its way while the node replicates more on another connection.
         let hello = hello_at(&gate, 5, 100);
-        gate.positions.saw(id(2), DurablePosition { term: 5, index: 200 });
+        gate.positions.record(id(2), DurablePosition { term: 5, index: 200 });
         assert_eq!(gate.decide(&id(2), (&hello, &before), VOTER), Ok(()));
         let refused = gate.decide(&id(2), (&hello, &gate.known_positions()), VOTER);
         assert_eq!(refused.unwrap_err().kind, NodeRefusalKind::LogWentBack);
@@ -541,7 +541,7 @@ mod tests {
         ] {
             assert!(refusal.reason.contains(part), "{part} is missing: {refusal}");
         }
-        gate.positions.saw(id(2), DurablePosition { term: 5, index: 100 });
+        gate.positions.record(id(2), DurablePosition { term: 5, index: 100 });
         let behind = hello_at(&gate, 1, 2);
         let refusal = gate
             .decide(&id(2), (&behind, &gate.positions.all()), VOTER)

@@ -9,11 +9,11 @@ use bytes::Bytes;
 use revoada_core::error::ErrorChain;
 use revoada_core::limits;
 use revoada_mesh::runtime::Runtime;
-use revoada_mesh::transport::{NewcomerRequest, NodeConnectError, NodeTransport};
+use revoada_mesh::transport::{JoinerRequest, NodeConnectError, NodeTransport};
 
 use crate::driver::Driver;
 use crate::gate::VERSION;
-use crate::joining::admit::{AdmittedNode, CheckedNewcomer, admit, closed};
+use crate::joining::admit::{AdmittedNode, CheckedJoiner, admit, closed};
 use crate::joining::message::{JoinAnswer, JoinRefusal, JoinRefusalKind, JoinRequest, JoinedNode, PROTOCOL};
 use crate::request_codes::JOIN;
 use crate::untrusted::answer_standing;
@@ -30,7 +30,7 @@ pub(crate) fn open<R: Runtime>(driver: &Arc<Driver<R>>, transport: &Arc<NodeTran
 async fn answer<R: Runtime>(
     driver: Weak<Driver<R>>,
     transport: Weak<NodeTransport<R>>,
-    request: NewcomerRequest,
+    request: JoinerRequest,
 ) -> Bytes {
     let answer = match (driver.upgrade(), transport.upgrade()) {
         (Some(driver), Some(transport)) => match answer_standing(&driver, request.key, &request.body).await {
@@ -48,10 +48,10 @@ async fn answer<R: Runtime>(
 async fn join<R: Runtime>(
     driver: &Driver<R>,
     transport: &NodeTransport<R>,
-    newcomer: NewcomerRequest,
+    joiner: JoinerRequest,
 ) -> Result<JoinedNode, JoinRefusal> {
     let denied = |why: String| JoinRefusal::new(JoinRefusalKind::Denied, why);
-    let request: JoinRequest = serde_json::from_slice(&newcomer.body).map_err(|_| {
+    let request: JoinRequest = serde_json::from_slice(&joiner.body).map_err(|_| {
         denied(format!(
             "this machine's version of revoada cannot join a cluster of version {VERSION}"
         ))
@@ -73,8 +73,8 @@ async fn join<R: Runtime>(
     }
     check_clock((driver.clock_ms)(), request.clock_ms).map_err(denied)?;
     let permit = match &request.proof {
-        None => newcomer.key,
-        Some(proof) if proof.is_valid(&newcomer.binding, &digest, &newcomer.key) => proof.token,
+        None => joiner.key,
+        Some(proof) if proof.is_valid(&joiner.binding, &digest, &joiner.key) => proof.token,
         Some(_) => {
             return Err(denied(
                 "the proof of the token is not valid: copy the token again".to_owned(),
@@ -86,7 +86,7 @@ async fn join<R: Runtime>(
     }
     let mut address = request.address;
     if address.ip().is_unspecified() {
-        let seen = newcomer.address.ip().to_canonical();
+        let seen = joiner.address.ip().to_canonical();
         if address.is_ipv4() && seen.is_ipv6() {
             let why = format!(
                 "this machine listens on IPv4 only ({address}), but connects from {seen}: pass --listen '[::]:{}', or \
@@ -97,11 +97,11 @@ async fn join<R: Runtime>(
         }
         address.set_ip(seen);
     }
-    let unreached = CheckedNewcomer {
-        node: newcomer.key,
+    let unreached = CheckedJoiner {
+        node: joiner.key,
         permit,
         address,
-        source: Some(newcomer.address.ip().to_canonical()),
+        source: Some(joiner.address.ip().to_canonical()),
         is_reached: false,
         zone: request.zone,
         rack: request.rack,
@@ -112,10 +112,10 @@ async fn join<R: Runtime>(
     if let Some(admitted) = known.filter(|admitted| admitted.untrusted.is_some()) {
         return Ok(joined(driver, address, admitted));
     }
-    if let Err(error) = transport.check_reachable(address, newcomer.key).await {
+    if let Err(error) = transport.check_reachable(address, joiner.key).await {
         return Err(unreachable(driver, address, &error));
     }
-    let reached = CheckedNewcomer {
+    let reached = CheckedJoiner {
         is_reached: true,
         ..unreached
     };
@@ -140,7 +140,7 @@ fn joined<R: Runtime>(driver: &Driver<R>, address: SocketAddr, admitted: Admitte
 
 fn check_clock(here_ms: u64, there_ms: u64) -> Result<(), String> {
     let apart_ms = here_ms.abs_diff(there_ms);
-    if apart_ms <= limits::JOIN_CLOCK_APART_MS_MAX {
+    if apart_ms <= limits::JOIN_CLOCK_SKEW_MS_MAX {
         return Ok(());
     }
     let apart = humantime::format_duration(Duration::from_secs(apart_ms / 1_000));
@@ -167,13 +167,13 @@ fn unreachable<R: Runtime>(driver: &Driver<R>, address: SocketAddr, error: &Node
 
 async fn ask_leader<R: Runtime>(
     driver: &Driver<R>,
-    newcomer: &CheckedNewcomer,
+    joiner: &CheckedJoiner,
 ) -> Result<Option<AdmittedNode>, JoinRefusal> {
     if driver.consensus.view().leads {
-        return admit(driver, newcomer.clone()).await;
+        return admit(driver, joiner.clone()).await;
     }
     let later = |why: String| JoinRefusal::new(JoinRefusalKind::Later, why);
-    let body = serde_json::to_vec(newcomer).map_err(|error| later(error.to_string()))?;
+    let body = serde_json::to_vec(joiner).map_err(|error| later(error.to_string()))?;
     let limit = Duration::from_millis(limits::ROLE_REQUEST_MS_MAX);
     let answer = driver.consensus.ask_leader(JOIN, body.into(), limit).await;
     let answer = answer.map_err(|error| later(format!("the cluster has no leader at the moment ({error})")))?;
@@ -185,7 +185,7 @@ async fn ask_leader<R: Runtime>(
 /// The leader's answer to the member that a machine has asked.
 pub(crate) async fn answer_member<R: Runtime>(driver: &Driver<R>, body: &Bytes) -> Bytes {
     let answer = match serde_json::from_slice(body) {
-        Ok(newcomer) => admit(driver, newcomer).await,
+        Ok(joiner) => admit(driver, joiner).await,
         Err(error) => Err(JoinRefusal::new(JoinRefusalKind::Denied, error.to_string())),
     };
     serde_json::to_vec(&answer)
@@ -200,7 +200,7 @@ mod tests {
     #[test]
     fn a_clock_that_is_off_by_a_day_is_named_with_its_direction() {
         let (now_ms, day_ms) = (1_766_000_000_000, 86_400_000);
-        assert_eq!(check_clock(now_ms, now_ms + limits::JOIN_CLOCK_APART_MS_MAX), Ok(()));
+        assert_eq!(check_clock(now_ms, now_ms + limits::JOIN_CLOCK_SKEW_MS_MAX), Ok(()));
         let ahead = check_clock(now_ms, now_ms + day_ms).unwrap_err();
         let behind = check_clock(now_ms, now_ms - day_ms).unwrap_err();
         assert!(

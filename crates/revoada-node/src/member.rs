@@ -215,7 +215,7 @@ pub struct ClusterMember<R: Runtime = Tokio> {
 }
 
 /// Services that a member gets from its host.
-pub struct MemberSurroundings<R: Runtime = Tokio> {
+pub struct MemberDependencies<R: Runtime = Tokio> {
     /// The membership, as gossip reports it.
     pub view: watch::Receiver<GossipView<R>>,
     /// The first facts that it reports about itself.
@@ -308,13 +308,13 @@ impl<R: Runtime> ClusterMember<R> {
     }
 
     /// Creates its admin port, its handlers, and its tasks.
-    pub fn work(&self, surroundings: MemberSurroundings<R>) -> WorkingMember<R> {
+    pub fn work(&self, dependencies: MemberDependencies<R>) -> WorkingMember<R> {
         let declaration = self.cluster_file.declaration();
         let direct_contacts: Arc<Mutex<DirectContacts<R>>> = Arc::default();
         let (stop, stop_request) = watch::channel(None);
         let driver = Driver {
             me: self.key.id(),
-            seen: driver::itself(self.address.get(), &surroundings.facts, (self.clock_ms)()),
+            seen: driver::itself(self.address.get(), &dependencies.facts, (self.clock_ms)()),
             address: self.address.clone(),
             key: self.key.clone(),
             declared: Arc::new(DeclarationInForce::new(
@@ -323,7 +323,7 @@ impl<R: Runtime> ClusterMember<R> {
             )),
             cluster_file: self.cluster_file.clone(),
             consensus: self.consensus.clone(),
-            view: surroundings.view.clone(),
+            view: dependencies.view.clone(),
             positions: self.positions.clone(),
             clock_ms: self.clock_ms.clone(),
             started: InstantOf::<R>::now(),
@@ -335,23 +335,23 @@ impl<R: Runtime> ClusterMember<R> {
             direct_contacts: direct_contacts.clone(),
             silence_min: judgement(&self.cluster_file).silence_min,
             warm_up: judgement(&self.cluster_file).warm_up(),
-            bounds_history: surroundings.bounds_history,
-            programs: surroundings.programs.clone(),
-            check_declaration: surroundings.check_declaration,
-            supports: FeatureLevel::up_to(surroundings.facts.feature_level),
+            bounds_history: dependencies.bounds_history,
+            programs: dependencies.programs.clone(),
+            check_declaration: dependencies.check_declaration,
+            supports: FeatureLevel::up_to(dependencies.facts.feature_level),
         };
-        let (facts_receiver, facts) = watch::channel(surroundings.facts);
+        let (facts_receiver, facts) = watch::channel(dependencies.facts);
         let admin = Arc::new(NodeAdmin {
             driver: driver.clone(),
             name: self.name.clone(),
             peers: self.peers.clone(),
             facts: facts.clone(),
-            store: surroundings.store,
+            store: dependencies.store,
             backend: BackendHealthCache::of(self.cluster_file.declaration().backend().kind()),
-            backups: surroundings.backups,
+            backups: dependencies.backups,
             stop,
-            features: surroundings.features.clone(),
-            room: surroundings.room,
+            features: dependencies.features.clone(),
+            room: dependencies.room,
             events: self.events.clone(),
             directory: self.gate.directory.clone(),
         });
@@ -359,7 +359,7 @@ impl<R: Runtime> ClusterMember<R> {
         join_handler::open(&shared_driver, self.peers.transport());
         let forward = self.consensus.forward_handler(admin::extra(admin.clone()));
         let (me, cluster_file, seeds) = (self.key.id(), self.cluster_file.clone(), self.seeds.clone());
-        let (peers, consensus, view) = (self.peers.clone(), self.consensus.clone(), surroundings.view);
+        let (peers, consensus, view) = (self.peers.clone(), self.consensus.clone(), dependencies.view);
         let directory = self.gate.directory.clone();
         let mut tasks: Vec<BoxFuture<'static, ()>> = vec![
             Box::pin(async move {
@@ -396,18 +396,18 @@ impl<R: Runtime> ClusterMember<R> {
             Box::pin(upgrade::announce(driver.clone(), facts.clone())),
             Box::pin(announce_facts(
                 facts_receiver,
-                surroundings.announcer,
+                dependencies.announcer,
                 (self.consensus.clone(), self.address.clone()),
                 declaration.strategy().membership.gossip_cadence,
-                (surroundings.measure, surroundings.programs, self.clock_ms.clone()),
+                (dependencies.measure, dependencies.programs, self.clock_ms.clone()),
                 admin.clone(),
             )),
         ];
-        if let Some(reason) = surroundings.recovery {
+        if let Some(reason) = dependencies.recovery {
             tasks.push(Box::pin(recovery::record(
                 driver.clone(),
                 reason,
-                surroundings.features,
+                dependencies.features,
             )));
         }
         let for_metrics = admin.clone();

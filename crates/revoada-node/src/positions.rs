@@ -71,7 +71,7 @@ impl DistrustReason {
             Self::Refused => Duration::from_millis(500),
             // The cause may be a slow or full disk of another member. The voter waits for it as long as a bootstrap
             // waits for missing members, and then needs fewer confirmations.
-            Self::Unconfirmed => Duration::from_millis(limits::BOOTSTRAP_PATIENCE_MS + 1_000),
+            Self::Unconfirmed => Duration::from_millis(limits::BOOTSTRAP_GRACE_MS + 1_000),
         }
     }
 }
@@ -115,7 +115,7 @@ impl<R: Runtime> PeerPositions<R> {
     }
 
     /// Remembers the disk of an initial member, if it is the first one that is seen.
-    pub fn saw_disk(&self, node: NodeId, disk: DiskId) {
+    pub fn record_disk(&self, node: NodeId, disk: DiskId) {
         let mut known = self.known.lock();
         if let Entry::Vacant(first) = known.disks.entry(node) {
             first.insert(disk);
@@ -189,7 +189,7 @@ impl<R: Runtime> PeerPositions<R> {
     }
 
     /// Remembers that `node` has come this far, and cannot lose it by a crash. A position never goes back here.
-    pub fn saw(&self, node: NodeId, seen: DurablePosition) {
+    pub fn record(&self, node: NodeId, seen: DurablePosition) {
         let mut known = self.known.lock();
         let position = known.positions.entry(node).or_default();
         let next = DurablePosition {
@@ -204,9 +204,9 @@ impl<R: Runtime> PeerPositions<R> {
 
     /// Remembers how far every node but `me` has replicated, if `me` leads: up to what is synced there, and of that
     /// only what is committed, because the rest may still be truncated.
-    pub fn saw_replicated(&self, me: &NodeId, raft: &RaftView) {
+    pub fn record_replicated(&self, me: &NodeId, raft: &RaftView) {
         for (node, index) in raft.matched.iter().filter(|(node, _)| *node != me) {
-            self.saw(
+            self.record(
                 *node,
                 DurablePosition {
                     term: 0,
@@ -327,7 +327,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("missing/positions.json");
         let positions: PeerPositions = PeerPositions::open(Arc::new(SystemFiles::default()), path.clone());
-        positions.saw(NodeId::from_bytes([1; 32]), DurablePosition { term: 3, index: 10 });
+        positions.record(NodeId::from_bytes([1; 32]), DurablePosition { term: 3, index: 10 });
         positions.save();
         std::fs::create_dir(path.parent().unwrap()).unwrap();
         positions.save();
@@ -344,8 +344,8 @@ mod tests {
         let node = NodeId::from_bytes([1; 32]);
         let files: Arc<dyn NodeFileSystem> = Arc::new(SystemFiles::default());
         let positions: PeerPositions = PeerPositions::open(files.clone(), path.clone());
-        positions.saw(node, DurablePosition { term: 3, index: 10 });
-        positions.saw(node, DurablePosition { term: 2, index: 11 });
+        positions.record(node, DurablePosition { term: 3, index: 10 });
+        positions.record(node, DurablePosition { term: 2, index: 11 });
         positions.save();
         let written = std::fs::read_to_string(&path).unwrap();
         let positions: PeerPositions = PeerPositions::open(files.clone(), path.clone());

@@ -43,5 +43,5 @@ pub(crate) const FUZZY_MATCHES_MAX: usize = 100;
 /// The longest reference in a line of the audit log.
 pub(crate) const AUDIT_REFERENCE_CHARS_MAX: usize = 512;
 
-/// The time before a drain moves anything. `nomad node drain` tells only what changes after its first look.
+/// The time before a drain moves anything. `nomad node drain` tells only what changes after its first check.
 pub(crate) const DRAIN_PAUSE: Duration = Duration::from_secs(1);

@@ -191,7 +191,7 @@ pub async fn require(caller: &AuthenticatedCaller, verb: AccessVerb, repository:
     Ok(Box::pin(caller.require(&request)).await.map_err(ContentError::from)?)
 }
 
-/// Asks containerd for a bearer token when it looks whether a manifest exists. An anonymous token will do.
+/// Asks containerd for a bearer token when it checks whether a manifest exists. An anonymous token will do.
 ///
 /// It does not ask `/v2/`. If all blobs of a push exist, the manifest's `PUT` would get the first challenge, and version 1.6
 /// repeats that without its body, and hangs.

@@ -30,7 +30,7 @@ use revoada_node::contacts::SeedSource;
 use revoada_node::directory::StoredDirectory;
 use revoada_node::fencing::Fencing;
 use revoada_node::generation;
-use revoada_node::member::{ClusterMember, MemberOptions, MemberSurroundings, OpenedMember, ResourceUsage, judgement};
+use revoada_node::member::{ClusterMember, MemberDependencies, MemberOptions, OpenedMember, ResourceUsage, judgement};
 use revoada_node::roster::RosterAccess;
 use revoada_store::{ClusterAdmin, KeyspaceBackend, StoreBackend};
 use tokio::sync::{Notify, watch};
@@ -595,7 +595,7 @@ impl SimCluster {
         ));
         let fencing = fencing::open(self, &member, files.clone(), &folder, &clock_ms)?;
         let cluster = self.clone();
-        let working = member.work(MemberSurroundings {
+        let working = member.work(MemberDependencies {
             view: gossip.view(),
             facts,
             announcer: gossip.clone(),
@@ -780,7 +780,7 @@ impl SeedSource for NamedSeeds {
 
 /// Announces the address of a machine whenever it changes, as production's host does.
 async fn follow_address(net: Arc<SimNetwork>, place: MachineIndex, member: Arc<ClusterMember<SimNodeRuntime>>) {
-    let mut ticks = PeriodicTimer::<SimNodeRuntime>::every(Duration::from_millis(limits::ADDRESS_LOOK_MS));
+    let mut ticks = PeriodicTimer::<SimNodeRuntime>::every(Duration::from_millis(limits::ADDRESS_POLL_MS));
     loop {
         ticks.tick().await;
         if member.address().move_to(net.address_of(place)) {

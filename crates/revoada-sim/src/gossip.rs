@@ -290,7 +290,7 @@ async fn look(
                 if peer.as_ref().is_some_and(|peer| peer.generation > generation) {
                     continue;
                 }
-                detector.saw(id, generation, known.heartbeat, now);
+                detector.record(id, generation, known.heartbeat, now);
                 let membership = detector.judge(&id, now);
                 let Some(address) = book.address(&id) else { continue };
                 book.update_leader(id, facts, membership != MemberLiveness::Dead);

@@ -205,7 +205,7 @@ impl DetachedProcess {
         for signal in [Signal::TERM, Signal::KILL] {
             // It may have exited by itself.
             let _ = pidfd_send_signal(self.process.get_ref(), signal);
-            if timeout(limits::PROGRAM_STOP_MAX, self.ended()).await.is_ok() {
+            if timeout(limits::COMPONENT_STOP_MAX, self.ended()).await.is_ok() {
                 return;
             }
         }
@@ -215,7 +215,7 @@ impl DetachedProcess {
 /// Truncates a log that has grown too long, after copying it to `NAME.1`. The component continues in the same file. A
 /// line that it writes in between is lost.
 pub(super) fn cut(log: &Path) -> io::Result<()> {
-    if fs::metadata(log)?.len() < limits::PROGRAM_LOG_BYTES_MAX {
+    if fs::metadata(log)?.len() < limits::COMPONENT_LOG_BYTES_MAX {
         return Ok(());
     }
     fs::copy(log, log.with_extension("log.1"))?;
@@ -365,7 +365,7 @@ mod tests {
             .write(true)
             .open(&log)
             .unwrap()
-            .set_len(limits::PROGRAM_LOG_BYTES_MAX)
+            .set_len(limits::COMPONENT_LOG_BYTES_MAX)
             .unwrap();
         cut(&log).unwrap();
         assert_eq!(fs::metadata(&log).unwrap().len(), 0);

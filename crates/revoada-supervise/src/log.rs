@@ -25,7 +25,7 @@ impl RotatedLog {
             path: path.to_owned(),
             bytes: file.metadata()?.len(),
             file,
-            bytes_max: limits::PROGRAM_LOG_BYTES_MAX,
+            bytes_max: limits::COMPONENT_LOG_BYTES_MAX,
         })
     }
 
@@ -34,7 +34,7 @@ impl RotatedLog {
         self.file.write_all(bytes)?;
         self.bytes += bytes.len() as u64;
         if self.bytes >= self.bytes_max && bytes.ends_with(b"\n") {
-            for number in (1..limits::PROGRAM_LOGS_KEPT).rev() {
+            for number in (1..limits::COMPONENT_LOGS_KEPT).rev() {
                 move_if_there(&older(&self.path, number), &older(&self.path, number + 1))?;
             }
             move_if_there(&self.path, &older(&self.path, 1))?;
@@ -81,8 +81,11 @@ mod tests {
         let read = |path: &Path| fs::read_to_string(path).unwrap();
         assert_eq!(read(&path), "last\n");
         assert_eq!(read(&older(&path, 1)), "line 6, the end\n");
-        assert_eq!(read(&older(&path, limits::PROGRAM_LOGS_KEPT)), "line 4, the end\n");
-        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), limits::PROGRAM_LOGS_KEPT + 1);
+        assert_eq!(read(&older(&path, limits::COMPONENT_LOGS_KEPT)), "line 4, the end\n");
+        assert_eq!(
+            fs::read_dir(dir.path()).unwrap().count(),
+            limits::COMPONENT_LOGS_KEPT + 1
+        );
         // A restart of the component continues the log.
         RotatedLog::open(&path).unwrap().write(b"again\n").unwrap();
         assert_eq!(read(&path), "last\nagain\n");

@@ -44,11 +44,11 @@ pub fn log_begin(log: &Path, lines: Option<usize>) -> io::Result<LogPosition> {
     Ok(LogPosition { file: id, offset })
 }
 
-/// Returns what follows a position, up to [`limits::PROGRAM_LOG_PART_BYTES`]; nothing at the end of the log. Blocks
+/// Returns what follows a position, up to [`limits::COMPONENT_LOG_PART_BYTES`]; nothing at the end of the log. Blocks
 /// while it reads.
 pub fn log_part(log: &Path, from: LogPosition) -> io::Result<LogPart> {
     // The newest first: a file that is rotated meanwhile is met again under its next name, and none is missed.
-    let older = (1..=limits::PROGRAM_LOGS_KEPT).map(|number| older(log, number));
+    let older = (1..=limits::COMPONENT_LOGS_KEPT).map(|number| older(log, number));
     let files = [log.to_owned()].into_iter().chain(older);
     let files: Vec<(u64, File)> = files.filter_map(|path| identified(&path).ok()).collect();
     let (newest, oldest) = (files.first().ok_or(io::ErrorKind::NotFound)?, &files[files.len() - 1]);
@@ -97,7 +97,7 @@ fn identified(path: &Path) -> io::Result<(u64, File)> {
 fn read(mut file: &File, offset: u64) -> io::Result<Vec<u8>> {
     file.seek(SeekFrom::Start(offset))?;
     let mut bytes = Vec::new();
-    file.take(limits::PROGRAM_LOG_PART_BYTES).read_to_end(&mut bytes)?;
+    file.take(limits::COMPONENT_LOG_PART_BYTES).read_to_end(&mut bytes)?;
     Ok(bytes)
 }
 
@@ -185,7 +185,7 @@ mod tests {
         let path = dir.path().join("a.log");
         fs::write(&path, "one\n").unwrap();
         let mut at = log_begin(&path, Some(0)).unwrap();
-        let long = "x".repeat(limits::PROGRAM_LOG_BYTES_MAX as usize);
+        let long = "x".repeat(limits::COMPONENT_LOG_BYTES_MAX as usize);
         fs::write(&path, format!("one\n{long}\n")).unwrap();
         detached::cut(&path).unwrap();
         assert_eq!(rest(&path, &mut at), format!("{long}\n"));

@@ -41,13 +41,13 @@ impl ReadinessProbe {
     /// # Errors
     /// The component is not ready.
     pub(crate) async fn ask(&self) -> Result<(), ProbeFailure> {
-        let answer = tokio::time::timeout(limits::PROGRAM_ANSWER_MAX, self.exchange()).await;
+        let answer = tokio::time::timeout(limits::COMPONENT_PROBE_TIMEOUT, self.exchange()).await;
         match answer
             .map_err(|_| ProbeFailure::Silent)?
             .map_err(ProbeFailure::Because)?
         {
             (StatusCode::OK, _) => Ok(()),
-            (status, text) => Err(ProbeFailure::Because(complaint(status, &text))),
+            (status, text) => Err(ProbeFailure::Because(failure_summary(status, &text))),
         }
     }
 
@@ -62,12 +62,12 @@ impl ReadinessProbe {
             .body(Empty::<Bytes>::new())
             .map_err(|error| failed(&error))?;
         let answer = match &self.tls {
-            None => exchange(stream, request, limits::PROGRAM_ANSWER_BYTES_MAX).await,
+            None => exchange(stream, request, limits::COMPONENT_PROBE_BYTES_MAX).await,
             Some(tls) => {
                 let name = ServerName::from(self.address.ip());
                 let stream = handshake::connect(&TlsConnector::from(tls.clone()), name, stream).await;
                 let stream = stream.map_err(|error| failed(&error))?;
-                exchange(stream, request, limits::PROGRAM_ANSWER_BYTES_MAX).await
+                exchange(stream, request, limits::COMPONENT_PROBE_BYTES_MAX).await
             }
         };
         let answer = answer.map_err(|error| failed(&error))?;
@@ -77,7 +77,7 @@ impl ReadinessProbe {
 
 /// Summarises the answer of a component that is not ready. Upstream's components answer with a line for each check, and
 /// those that failed begin with `[-]`.
-fn complaint(status: StatusCode, text: &str) -> String {
+fn failure_summary(status: StatusCode, text: &str) -> String {
     let failed = text.lines().filter_map(|line| line.strip_prefix("[-]"));
     let failed: Vec<&str> = failed
         .map(|line| line.split_once(' ').map_or(line, |(check, _)| check))
@@ -96,7 +96,7 @@ mod tests {
     fn a_probe_failure_names_the_failed_checks() {
         let text = "[+]ping ok\n[-]etcd failed: reason withheld\n[-]poststarthook/rbac failed: reason withheld\n";
         let status = StatusCode::INTERNAL_SERVER_ERROR;
-        assert_eq!(complaint(status, text), "not ready: etcd, poststarthook/rbac");
-        assert!(complaint(StatusCode::FORBIDDEN, "{}").contains("403"));
+        assert_eq!(failure_summary(status, text), "not ready: etcd, poststarthook/rbac");
+        assert!(failure_summary(StatusCode::FORBIDDEN, "{}").contains("403"));
     }
 }

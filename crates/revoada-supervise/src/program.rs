@@ -119,7 +119,7 @@ impl SupervisedComponent {
     pub fn may_restart(&self) -> bool {
         let since = *self.outdated.lock();
         let is_ready = self.seen.borrow().state == ProgramState::Ready;
-        since.is_some_and(|since| !is_ready || since.elapsed() >= limits::PROGRAM_OUTDATED_MIN)
+        since.is_some_and(|since| !is_ready || since.elapsed() >= limits::COMPONENT_OUTDATED_MIN)
     }
 
     /// Asks it to stop. It is killed if that takes too long.
@@ -172,7 +172,7 @@ impl ComponentSupervisor {
                 },
             };
             let Some(why) = ended else { return };
-            if began.elapsed() >= limits::PROGRAM_STEADY {
+            if began.elapsed() >= limits::COMPONENT_STABLE_AFTER {
                 retry.reset();
             }
             let pause = retry.failed();
@@ -333,7 +333,7 @@ impl ComponentSupervisor {
                     }
                 })
             };
-            if timeout(limits::PROGRAM_STOP_MAX, end).await.is_err() {
+            if timeout(limits::COMPONENT_STOP_MAX, end).await.is_err() {
                 tracing::warn!(
                     component = self.launch.name,
                     "a component did not stop in time: killing it"
@@ -348,7 +348,7 @@ impl ComponentSupervisor {
         group.signal(Signal::KILL);
         if !is_written {
             // At most the last lines are still on their way.
-            drop(timeout(Duration::from_millis(limits::GOODBYE_MS_MAX), output).await);
+            drop(timeout(Duration::from_millis(limits::CONNECTION_CLOSE_MS_MAX), output).await);
         }
         let status = ended.map_or_else(|error| error.to_string(), |status| status.to_string());
         let last_line = self.last_line.lock().clone();
@@ -367,7 +367,7 @@ impl ComponentSupervisor {
             let other = other.unwrap_or_default();
             return format!("it exited{how}: {holder} uses {address}: stop that{other}");
         }
-        let last_line = &last_line[..last_line.floor_char_boundary(limits::PROGRAM_WORDS_BYTES_MAX)];
+        let last_line = &last_line[..last_line.floor_char_boundary(limits::COMPONENT_OUTPUT_BYTES_MAX)];
         let colon = if last_line.is_empty() { "" } else { ": " };
         format!("it exited{how}{colon}{last_line} (see `{}`)", self.launch.see)
     }
@@ -379,7 +379,7 @@ impl ComponentSupervisor {
         let mut silent: Option<Instant> = None;
         let (mut compared, mut obstacle) = (Instant::now(), String::new());
         loop {
-            if compared.elapsed() >= limits::PROGRAM_COMPARED {
+            if compared.elapsed() >= limits::COMPONENT_OUTDATED_POLL {
                 obstacle = self.compare().await;
                 compared = Instant::now();
             }
@@ -400,16 +400,16 @@ impl ComponentSupervisor {
                             why
                         }
                     };
-                    if silent.is_some_and(|since| since.elapsed() >= limits::PROGRAM_SILENT_MAX) {
-                        let long = humantime::format_duration(limits::PROGRAM_SILENT_MAX);
+                    if silent.is_some_and(|since| since.elapsed() >= limits::COMPONENT_SILENCE_MAX) {
+                        let long = humantime::format_duration(limits::COMPONENT_SILENCE_MAX);
                         return format!(
                             "it has not responded for {long}, and was killed (see `{}`)",
                             self.launch.see
                         );
                     }
                     warnings += 1;
-                    is_ready &= warnings < limits::PROGRAM_UNREADY_ANSWERS;
-                    if !is_ready && began.elapsed() < limits::PROGRAM_STEADY {
+                    is_ready &= warnings < limits::COMPONENT_FAILURE_THRESHOLD;
+                    if !is_ready && began.elapsed() < limits::COMPONENT_STABLE_AFTER {
                         self.report(ProgramState::NotReady, &why);
                     } else if !is_ready {
                         // It has had enough time to start.
@@ -418,9 +418,9 @@ impl ComponentSupervisor {
                 }
             }
             let pause = if is_ready && warnings == 0 {
-                limits::PROGRAM_ASKED_READY
+                limits::COMPONENT_READY_PROBE_INTERVAL
             } else {
-                limits::PROGRAM_ASKED
+                limits::COMPONENT_UNREADY_PROBE_INTERVAL
             };
             sleep(pause).await;
             if matches!(self.launch.lifetime, ComponentLifetime::OfMachine)
@@ -456,7 +456,7 @@ impl ComponentSupervisor {
 
     fn report(&self, state: ProgramState, detail: &str) {
         let now_ms = (self.launch.clock_ms)();
-        let end = detail.floor_char_boundary(limits::PROGRAM_DETAIL_BYTES_MAX);
+        let end = detail.floor_char_boundary(limits::COMPONENT_DETAIL_BYTES_MAX);
         let detail = &detail[..end];
         self.reports.send_if_modified(|seen| {
             let changes = seen.state != state || seen.detail != detail;
@@ -643,7 +643,10 @@ mod tests {
         while timeout(Duration::from_millis(10), listener.accept()).await.is_ok() {
             asked += 1;
         }
-        assert!(asked < limits::PROGRAM_UNREADY_ANSWERS, "it was asked {asked} times");
+        assert!(
+            asked < limits::COMPONENT_FAILURE_THRESHOLD,
+            "it was asked {asked} times"
+        );
         stopped(program).await;
     }
 

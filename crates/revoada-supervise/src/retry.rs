@@ -6,7 +6,7 @@ use revoada_core::limits;
 use revoada_net::backoff::Backoff;
 use tokio::time::Instant;
 
-/// Growing pauses between attempts of something that is looked at periodically, and not waited for. The first attempt is
+/// Growing pauses between attempts of something that is checked periodically, and not waited for. The first attempt is
 /// due immediately.
 #[derive(Debug)]
 pub struct RetryBackoff {
@@ -18,7 +18,7 @@ pub struct RetryBackoff {
 impl Default for RetryBackoff {
     fn default() -> Self {
         Self {
-            pauses: Backoff::new(limits::PROGRAM_RETRY_MIN, limits::PROGRAM_RETRY_MAX),
+            pauses: Backoff::new(limits::COMPONENT_BACKOFF_MIN, limits::COMPONENT_BACKOFF_MAX),
             last: None,
         }
     }
@@ -57,6 +57,6 @@ mod tests {
         assert!(!retry.is_due());
         retry.reset();
         assert!(retry.is_due());
-        assert_eq!(retry.failed(), limits::PROGRAM_RETRY_MIN);
+        assert_eq!(retry.failed(), limits::COMPONENT_BACKOFF_MIN);
     }
 }

@@ -72,7 +72,7 @@ fn view_at<'a>(visit: &'a PageVisit, path: &str) -> (&'static str, BoxFuture<'a,
 /// Renders the view at `path`. A refresh by the script leaves the session's notice for the next page.
 pub async fn show(request: SessionRequest, path: &str, is_refresh: bool) -> Response {
     let (page, login) = (request.page.clone(), request.login.clone());
-    let node = &page.surroundings;
+    let node = &page.dependencies;
     let status = page
         .status
         .get((node.nodes_digest)(), request.calls.read("/v1/status"))

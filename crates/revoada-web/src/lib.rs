@@ -29,4 +29,4 @@ mod views;
 mod visit;
 
 pub use page::WebPage;
-pub use state::PageSurroundings;
+pub use state::PageDependencies;

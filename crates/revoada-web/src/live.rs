@@ -37,7 +37,7 @@ impl LiveStream {
         loop {
             sleep(PULSE_INTERVAL).await;
             self.page.sessions.find(&self.secret)?;
-            if *self.page.surroundings.stopping.borrow() {
+            if *self.page.dependencies.stopping.borrow() {
                 return None;
             }
             if let Some(event) = self.change() {

@@ -48,8 +48,8 @@ pub async fn issue_ticket(
     State(page): State<Arc<WebPageState>>,
     Extension(caller): Extension<AuthenticatedCaller>,
 ) -> Result<Json<PageTicket>, Failure> {
-    let node = page.surroundings.node.clone();
-    let Some(address) = page.surroundings.address else {
+    let node = page.dependencies.node.clone();
+    let Some(address) = page.dependencies.address else {
         let message = format!(
             "{node} has no HTTPS listener, which serves the page: add `http: {{ listen: IP:PORT }}` to its \
              configuration, and restart it"

@@ -21,7 +21,7 @@ use crate::limits::{FORM_BYTES_MAX, FORM_WITHIN, SESSION_LIFETIME, SIMULATIONS_M
 use crate::login::{self, LOGIN_PATH, ask_to_log_in};
 use crate::query::PageQuery;
 use crate::sessions::LoginTable;
-use crate::state::{PageSurroundings, SessionRequest, WebPageState};
+use crate::state::{PageDependencies, SessionRequest, WebPageState};
 use crate::{actions, assets, frame, live};
 
 /// The headers of every response: nothing from elsewhere, no inline code, no frames, no referrer.
@@ -43,11 +43,11 @@ pub struct WebPage(Arc<WebPageState>);
 
 impl WebPage {
     /// Makes the page. It starts no task.
-    pub fn new(surroundings: PageSurroundings) -> Self {
-        let port = surroundings.address.map_or(0, |address| address.port());
+    pub fn new(dependencies: PageDependencies) -> Self {
+        let port = dependencies.address.map_or(0, |address| address.port());
         Self(Arc::new(WebPageState {
             cookie_name: format!("__Host-revoada-{port}"),
-            surroundings,
+            dependencies,
             tickets: LoginTable::new(TICKET_LIFETIME),
             sessions: LoginTable::new(SESSION_LIFETIME),
             streams: Arc::new(Semaphore::new(STREAMS_MAX)),

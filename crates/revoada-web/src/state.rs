@@ -24,7 +24,7 @@ use crate::sessions::{LoginTable, PageLogin};
 type PageEntropy = Arc<dyn Fn(&mut [u8]) -> io::Result<()> + Send + Sync>;
 
 /// The node that serves a page. The functions must not block.
-pub struct PageSurroundings {
+pub struct PageDependencies {
     /// Its name.
     pub node: String,
     /// The address of its HTTPS listener; without one it issues no tickets.
@@ -47,7 +47,7 @@ pub struct PageSurroundings {
 
 /// The state that all requests share.
 pub struct WebPageState {
-    pub surroundings: PageSurroundings,
+    pub dependencies: PageDependencies,
     /// Browsers ignore ports in cookies, so the nodes of one machine need different names.
     pub cookie_name: String,
     pub tickets: LoginTable,
@@ -65,15 +65,15 @@ impl WebPageState {
         let mut last = self.last_pulse.lock();
         last.take_if(|last| last.taken.elapsed() >= PULSE_INTERVAL);
         *last.get_or_insert_with(|| PagePulse {
-            nodes_digest: (self.surroundings.nodes_digest)(),
-            revision: (self.surroundings.revision)(),
+            nodes_digest: (self.dependencies.nodes_digest)(),
+            revision: (self.dependencies.revision)(),
             taken: Instant::now(),
         })
     }
 
     pub fn random(&self) -> Result<[u8; 32], Failure> {
         let mut random = [0; 32];
-        let drawn = (self.surroundings.entropy)(&mut random);
+        let drawn = (self.dependencies.entropy)(&mut random);
         drawn.map_err(|error| Failure::because(ErrorKind::Unavailable, "cannot generate a secret", &error))?;
         Ok(random)
     }

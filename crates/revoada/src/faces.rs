@@ -34,7 +34,7 @@ impl NodeApis for NativeFaces {
 
     #[cfg(feature = "web")]
     fn serve_with_page(&self, mut parts: ApiContext, node: revoada_host::PageContext) -> revoada_host::NodeRouters {
-        let page = revoada_web::WebPage::new(revoada_web::PageSurroundings {
+        let page = revoada_web::WebPage::new(revoada_web::PageDependencies {
             node: node.name,
             address: node.address,
             cluster_file: node.genesis,
@@ -65,7 +65,7 @@ impl NodeApis for NativeFaces {
             } else {
                 operators
             });
-        task::spawn(face.clone().keep_house());
+        task::spawn(face.clone().run_maintenance());
         let service = face.service();
         Arc::new(move |call| service.clone().call(call).boxed())
     }

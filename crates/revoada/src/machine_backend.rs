@@ -31,7 +31,7 @@ use tokio::task::AbortHandle;
 use crate::system;
 
 /// Interval at which a waiting node tries to take the machine's lock.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Opens the backend, once this node has the lock.
 pub type BackendOpener<B> = Box<dyn Fn() -> BoxFuture<'static, Result<Arc<B>, BackendFailure>> + Send + Sync>;
@@ -120,7 +120,7 @@ async fn wait<B: StoreBackend>(
     state: Arc<RwLock<MachineBackendState<B>>>,
 ) {
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         let why = match take(&path, &node) {
             Ok(MachineLockAttempt::Theirs(owner)) => elsewhere(kind, &owner),
             Ok(MachineLockAttempt::Ours(lock)) => {

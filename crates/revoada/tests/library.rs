@@ -346,10 +346,7 @@ fn a_program_with_the_names_of_earlier_releases_works() {
     // These only have to exist.
     #[expect(unused_imports)]
     use revoada::{
-        core::limits::{
-            FORMATION_PATIENCE_MS, FORMATION_PAUSE_MS, FORMATION_PAUSE_MS_MAX, FORMATION_REFUSED_PAUSE_MS_MAX,
-            FORMATION_UNVOUCHED_PAUSE_MS_MAX,
-        },
+        core::limits::{FORMATION_PATIENCE_MS, FORMATION_PAUSE_MS, PROGRAM_ASKED, UNHEARD_MS_MAX, WRITE_PATIENCE_MS},
         node::introduction::{FoundError, meet::founders},
         node::{Node, Running, Stopped},
         store::admin::{History, Wish, WishGranted},

@@ -86,7 +86,7 @@ impl AllocationRunner {
     }
 
     /// Returns the allocation that has yet to take the data of this one.
-    pub(super) fn heir(&self) -> Option<Arc<Self>> {
+    pub(super) fn data_successor(&self) -> Option<Arc<Self>> {
         self.agent.all_runners().into_iter().find(|other| {
             let is_waiting = other.read(&|board| !board.progress.has_succeeded && !board.progress.is_over);
             is_waiting && other.is_sticky() && other.predecessor().is_some_and(|before| before.id == self.id)

@@ -285,7 +285,7 @@ impl AllocationBoard {
     }
 
     /// Marks a task that does not run as ended for good.
-    pub fn bury(&mut self, name: &str) {
+    pub fn mark_dead(&mut self, name: &str) {
         let state = &mut self.task_mut(name).state;
         (state.phase, state.finished_ns) = (TaskPhase::Dead, unix_time_ns());
     }

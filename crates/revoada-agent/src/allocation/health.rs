@@ -77,7 +77,7 @@ pub(super) struct HealthWatch {
 
 impl HealthWatch {
     /// Gives the verdict if it is due. Returns true if it did.
-    pub fn look(&mut self, board: &mut AllocationBoard, now: Instant) -> bool {
+    pub fn check(&mut self, board: &mut AllocationBoard, now: Instant) -> bool {
         let Some(rule) = HealthRule::of(board).filter(|_| board.progress.is_admitted || board.has_failed()) else {
             *self = Self::default();
             return false;
@@ -94,7 +94,7 @@ impl HealthWatch {
             .is_some_and(|(_, since)| now >= since + rule.min_healthy_time);
         let healthy = !board.has_failed() && (has_lasted || board.is_dead());
         if !healthy && !board.has_failed() {
-            if self.next_look().is_some_and(|time| now < time) {
+            if self.next_check().is_some_and(|time| now < time) {
                 return false;
             }
             let subject = if tasks_work(board) && !works {
@@ -119,7 +119,7 @@ impl HealthWatch {
     }
 
     /// Returns the time at which a verdict is due if nothing changes.
-    pub fn next_look(&self) -> Option<Instant> {
+    pub fn next_check(&self) -> Option<Instant> {
         let (rule, since) = self.rule?;
         let healthy = self.working.map(|(_, since)| since + rule.min_healthy_time);
         healthy.into_iter().chain([since + rule.healthy_deadline]).min()

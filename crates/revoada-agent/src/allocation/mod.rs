@@ -277,8 +277,9 @@ impl AllocationRunner {
             self.change(&mut |board| board.progress.is_over = true);
         }
         self.until_unwanted().await;
-        while let Some(heir) = self.heir() {
-            heir.until(&|board| board.progress.has_succeeded || board.progress.is_over)
+        while let Some(successor) = self.data_successor() {
+            successor
+                .until(&|board| board.progress.has_succeeded || board.progress.is_over)
                 .await;
         }
         let runner = Arc::clone(self);
@@ -327,7 +328,7 @@ impl AllocationRunner {
             () = beside => {}
             () = end => {}
         }
-        self.board.send_if_modified(|board| health.look(board, Instant::now()));
+        self.board.send_if_modified(|board| health.check(board, Instant::now()));
     }
 
     /// Gives the verdict, and ends the allocation with its lease, each when it is due.
@@ -339,9 +340,9 @@ impl AllocationRunner {
                 let (before, now) = (board.progress.ending, boot_time_ms());
                 board.check_lease(now);
                 lease_end_ms = board.lease.map(|lease| lease.kill_at_ms).filter(|end| now < *end);
-                health.look(board, Instant::now()) || board.progress.ending != before
+                health.check(board, Instant::now()) || board.progress.ending != before
             });
-            let verdict = health.next_look();
+            let verdict = health.next_check();
             tokio::select! {
                 _ = changes.changed() => {}
                 () = sleep_until(verdict.unwrap_or_else(Instant::now)), if verdict.is_some() => {}

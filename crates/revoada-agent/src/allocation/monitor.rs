@@ -191,7 +191,7 @@ impl TaskRunner {
         let (left, mut backoff) = (Arc::new(run.clone()), RETRY);
         loop {
             let left = Arc::clone(&left);
-            if task::blocking(move || halt::clear_away(&left)).await {
+            if task::blocking(move || halt::clean_up(&left)).await {
                 break;
             }
             self.note(

@@ -104,12 +104,12 @@ impl AllocationRunner {
             board.has_failed() && allocation.desired == DesiredStatus::Run || has_left && !board.has_handed_over
         };
         let is_kept = self.is_sticky() && self.read(&awaits_heir);
-        self.read(&|board| board.progress.is_over) && !is_kept && !self.is_orphan() && self.heir().is_none()
+        self.read(&|board| board.progress.is_over) && !is_kept && !self.is_orphan() && self.data_successor().is_none()
     }
 
     /// Deletes its folder. Its record stays while it is assigned, so that it does not start again.
     pub async fn collect(&self) -> Result<(), String> {
-        if !self.read(&|board| board.progress.is_over) || self.heir().is_some() {
+        if !self.read(&|board| board.progress.is_over) || self.data_successor().is_some() {
             return Err("No such allocation on client, or allocation not eligible for GC".to_owned());
         }
         self.change(&mut |board| board.has_folder = false);

@@ -158,7 +158,7 @@ impl TaskRunner {
             self.explain(board, &reason);
         }
         board.record(&self.name, event("Killed", "Task successfully killed"));
-        board.bury(&self.name);
+        board.mark_dead(&self.name);
     }
 
     /// Records the start of a run, once.
@@ -248,14 +248,14 @@ impl TaskRunner {
             .recent
             .decide(&policy, exits, end, unix_time_ns(), insecure_random_u64())
         {
-            RestartVerdict::Complete => board.bury(&self.name),
+            RestartVerdict::Complete => board.mark_dead(&self.name),
             _ if must_stop => self.end_waiting(board),
             RestartVerdict::Restart(delay, reason) => self.restart_after(board, delay, reason),
             RestartVerdict::Fail(reason) => {
                 let mut failure = events::with(event("Not Restarting", &reason), "fails_task", "true");
                 failure.fails_task = true;
                 board.record(&self.name, failure);
-                board.bury(&self.name);
+                board.mark_dead(&self.name);
             }
         }
     }

@@ -8,7 +8,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use super::*;
-use crate::fixtures::{PATIENCE, SampleTask, web_server};
+use crate::fixtures::{SampleTask, WAIT_MAX, web_server};
 
 const HOUR_NS: u64 = 3_600_000_000_000;
 
@@ -46,7 +46,7 @@ impl CheckedTask {
     }
 
     async fn until(&mut self, condition: fn(&ServiceHealth) -> bool) -> ServiceHealth {
-        timeout(PATIENCE, self.health.wait_for(condition))
+        timeout(WAIT_MAX, self.health.wait_for(condition))
             .await
             .unwrap()
             .unwrap()
@@ -88,7 +88,7 @@ async fn a_check_that_keeps_failing_restarts_its_task_once_for_each_start() {
         "Interval": 1, "OnUpdate": "ignore", "CheckRestart": {"Limit": 2}});
     let mut checked = CheckedTask::start(0, json!([script]));
     for pid in [2, 3] {
-        let reason = timeout(PATIENCE, checked.restarts.recv()).await.unwrap().unwrap();
+        let reason = timeout(WAIT_MAX, checked.restarts.recv()).await.unwrap().unwrap();
         assert_eq!(reason, "t: healthcheck: check \"c\" unhealthy");
         let health = checked.health.borrow().clone();
         assert_eq!(
@@ -122,7 +122,7 @@ async fn a_script_has_limits_of_time_and_output() {
     let (task, shell) = (sample.running(1), |script: &str| {
         ["sh".into(), "-c".into(), script.to_owned()]
     });
-    let exit = run_script(&task, &shell("yes | head -c 200000; exit 3"), PATIENCE)
+    let exit = run_script(&task, &shell("yes | head -c 200000; exit 3"), WAIT_MAX)
         .await
         .unwrap();
     assert_eq!((exit.code, exit.output.len()), (3, 1_024));

@@ -72,7 +72,7 @@ pub(super) struct EngineClient {
     pub version: String,
     /// The resources that it can limit on this machine: `cpu`, `memory` and `pids`.
     pub controllers: Vec<String>,
-    /// A call has passed its time limit since the last look at its health.
+    /// A call has passed its time limit since the last check of its health.
     #[serde(skip)]
     pub has_hung: AtomicBool,
 }

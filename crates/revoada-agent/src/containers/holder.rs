@@ -32,10 +32,10 @@ const REQUEST_TIME: Duration = Duration::from_secs(10);
 const LINE_BYTES_MAX: u64 = 1 << 20;
 /// The most ports of an allocation that are reported.
 pub(super) const PORTS_MAX: usize = 64;
-/// The shortest time between two looks at the ports. It grows with the time since a task's start.
-const LOOK_PERIOD_MIN: Duration = Duration::from_millis(40);
-/// The longest time between two looks at the ports.
-const LOOK_PERIOD_MAX: Duration = Duration::from_secs(2);
+/// The shortest time between two checks of the ports. It grows with the time since a task's start.
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(40);
+/// The longest time between two checks of the ports.
+const POLL_INTERVAL_MAX: Duration = Duration::from_secs(2);
 /// Time without an agent after which the holder exits and frees the ports. The supervisors have stopped the tasks by then.
 const ORPHAN_TIME: Duration = Duration::from_secs(600);
 
@@ -145,7 +145,7 @@ fn send_socket(stream: &UnixStream, socket: Option<&OwnedFd>) -> io::Result<()> 
 struct NetworkHolder {
     /// The listener stays open while the agent restarts, so that connections wait for it.
     proxy: Mutex<Option<TcpListener>>,
-    /// The listening ports at the last look, with their addresses.
+    /// The listening ports at the last check, with their addresses.
     listening: Mutex<BTreeMap<u16, IpAddr>>,
     /// Number of agents that keep it alive.
     agents: Mutex<usize>,
@@ -167,7 +167,7 @@ pub(super) fn serve(path: &Path) -> io::Result<()> {
                 .spawn(move || holder.answer(stream))
                 .is_err()
             {
-                std::thread::sleep(LOOK_PERIOD_MIN);
+                std::thread::sleep(POLL_INTERVAL_MIN);
             }
         }
     })?;
@@ -258,7 +258,7 @@ impl NetworkHolder {
                     reported = Some(ports);
                 }
             }
-            let period = (start.elapsed() / 50).clamp(LOOK_PERIOD_MIN, LOOK_PERIOD_MAX);
+            let period = (start.elapsed() / 50).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX);
             stream.set_read_timeout(reports.then_some(period))?;
             match stream.read(&mut [0]) {
                 Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {}

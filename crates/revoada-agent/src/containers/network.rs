@@ -228,13 +228,13 @@ impl SharedNetwork {
                 };
                 if is_gone(&error) {
                     publish(Vec::new());
-                    if self.clear_away(drivers, of).await {
+                    if self.clean_up(drivers, of).await {
                         return std::future::pending().await;
                     }
                 }
                 tokio::time::sleep(RETRY_TIME).await;
             };
-            // A new request makes the holder look at the ports often again.
+            // A new request makes the holder check the ports often again.
             tokio::select! {
                 () = Box::pin(following) => {}
                 _ = starts.changed() => {}
@@ -243,7 +243,7 @@ impl SharedNetwork {
     }
 
     /// Deletes the remains of a holder that has ended. Returns true if there is no holder and nothing is left.
-    async fn clear_away(&self, drivers: &ContainerDrivers, of: &AllocationContext) -> bool {
+    async fn clean_up(&self, drivers: &ContainerDrivers, of: &AllocationContext) -> bool {
         let _changing = self.applied.lock().await;
         match HolderRequest::Describe.send(&self.socket).await {
             Err(error) if error.kind() == io::ErrorKind::NotFound => true,

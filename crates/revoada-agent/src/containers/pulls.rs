@@ -29,10 +29,11 @@ const PULL_TIME: Duration = Duration::from_secs(300);
 const PULL_TIME_MAX: Duration = Duration::from_secs(86_400);
 /// Time between two events about a pull.
 const PROGRESS_PERIOD: Duration = Duration::from_secs(60);
-/// The most looks for the cluster's registry before a start fails. It may be starting, or moving to another node of the machine.
-const REGISTRY_LOOKS_MAX: usize = 4;
+/// The most polls of the cluster's registry before a start fails. It may be starting, or moving to another node of
+/// the machine.
+const REGISTRY_POLLS_MAX: usize = 4;
 /// Time between two of them.
-const REGISTRY_LOOK_EVERY: Duration = Duration::from_millis(700);
+const REGISTRY_POLL_INTERVAL: Duration = Duration::from_millis(700);
 
 /// The last pull of an image that succeeded. A task holds the lock while it pulls.
 type PullTurn = tokio::sync::Mutex<Option<FinishedPull>>;
@@ -160,7 +161,7 @@ impl ImagePulls {
         let (source, name) = (&pull.source, &pull.source.name);
         let needs_registry = source.is_own() && present.is_none();
         let is_served = pull
-            .is_served(if needs_registry { REGISTRY_LOOKS_MAX } else { 1 })
+            .is_served(if needs_registry { REGISTRY_POLLS_MAX } else { 1 })
             .await;
         if source.is_own() && !is_served {
             let why = format!("the cluster's registry is not responding at {}", name.registry);
@@ -222,7 +223,7 @@ impl TaskPull<'_> {
         }
     }
 
-    /// Returns true if the cluster's registry has or mirrors the image, and answers within so many looks.
+    /// Returns true if the cluster's registry has or mirrors the image, and answers within so many checks.
     async fn is_served(&self, looks: usize) -> bool {
         let (Some(_), Some(registry)) = (&self.source.in_cluster, &self.task.of.settings.registry) else {
             return false;
@@ -231,7 +232,7 @@ impl TaskPull<'_> {
             if registry.answers().await {
                 return true;
             }
-            tokio::time::sleep(REGISTRY_LOOK_EVERY).await;
+            tokio::time::sleep(REGISTRY_POLL_INTERVAL).await;
         }
         registry.answers().await
     }

@@ -14,7 +14,7 @@ pub(super) const LISTED_ENTRIES_MAX: usize = 20_000;
 pub(super) const FRAME_BYTES_MAX: usize = 64 << 10;
 /// The longest time without a frame while a file is followed.
 pub(super) const FILE_HEARTBEAT: Duration = Duration::from_secs(1);
-/// The pauses between looks at a file that is followed and does not grow.
+/// The pauses between checks of a file that is followed and does not grow.
 pub(super) const FOLLOW_PAUSES: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(200));
 /// The longest message from the client of an `exec`.
 pub(super) const EXEC_MESSAGE_BYTES_MAX: usize = 1 << 20;

@@ -1,7 +1,8 @@
 //! Streams a file, or the numbered files of a log, and follows what is appended.
 //!
 //! A reader holds its file open, so a rotation that deletes the file loses it nothing. It reads only when the client takes the
-//! next frame, and looks again after short pauses while nothing comes. Rejected: inotify, of which a user has 128 instances.
+//! next frame, and checks again after short pauses while nothing comes. Rejected: inotify, of which a user has 128
+//! instances.
 
 use std::fs::File;
 use std::io;

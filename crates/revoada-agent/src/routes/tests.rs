@@ -16,7 +16,7 @@ use tokio_tungstenite::tungstenite::protocol::Role;
 
 use super::*;
 use crate::duplex::body_of;
-use crate::fixtures::{PATIENCE, SampleTask};
+use crate::fixtures::{SampleTask, WAIT_MAX};
 
 struct SampleHost {
     sample: SampleTask,
@@ -95,7 +95,7 @@ impl SampleHost {
     /// Returns the status and the body of an answer.
     async fn call(self: &Arc<Self>, method: &str, path: &str, body: &'static str) -> String {
         let (head, body) = self.send(method, path, body.into()).await.into_parts();
-        let body = timeout(PATIENCE, axum::body::to_bytes(body, usize::MAX))
+        let body = timeout(WAIT_MAX, axum::body::to_bytes(body, usize::MAX))
             .await
             .unwrap()
             .unwrap();
@@ -134,7 +134,7 @@ async fn converse(socket: &mut WebSocketStream<DuplexStream>, messages: &[Value]
     }
     let mut seen: [String; 4] = Default::default();
     loop {
-        let message = timeout(PATIENCE, socket.next()).await.unwrap().unwrap().unwrap();
+        let message = timeout(WAIT_MAX, socket.next()).await.unwrap().unwrap().unwrap();
         if let Message::Close(Some(frame)) = message {
             seen[3] = format!("{} {}", frame.code, frame.reason);
             return seen;
@@ -333,7 +333,7 @@ async fn a_command_and_its_detached_children_are_killed_when_the_client_leaves()
     let mut alive = tokio::net::unix::pipe::OpenOptions::new().open_receiver(&fifo).unwrap();
     let script = "exec 3> alive; env -i sleep 60 & setsid sh -c 'echo up; read never < alive' & wait";
     let mut socket = host.exec("", &["sh", "-c", script]).await;
-    timeout(PATIENCE, socket.next()).await.unwrap();
+    timeout(WAIT_MAX, socket.next()).await.unwrap();
     drop(socket);
-    assert_eq!(timeout(PATIENCE, alive.read(&mut [0])).await.unwrap().unwrap(), 0);
+    assert_eq!(timeout(WAIT_MAX, alive.read(&mut [0])).await.unwrap().unwrap(), 0);
 }

@@ -1,6 +1,6 @@
 //! The decision of a supervisor: when its task gets the stop signal, and when SIGKILL.
 //!
-//! Each look gets the time, so a machine that was suspended past a deadline acts at once. A stop that has begun is
+//! Each check gets the time, so a machine that was suspended past a deadline acts at once. A stop that has begun is
 //! never taken back, because the task has its signal. Rejected: to resume after a late renewal, which leaves a task
 //! that is half stopped.
 
@@ -16,7 +16,7 @@ const ABANDONED_KILL_MS: u64 = 500;
 pub(super) enum StopAction {
     /// Nothing before this time.
     WaitUntil(u64),
-    /// Send its stop signal, and look again.
+    /// Send its stop signal, and check again.
     Signal,
     /// Kill it.
     Kill,
@@ -57,7 +57,7 @@ impl StopSchedule {
     }
 
     /// Returns the next thing to do.
-    pub fn look(&mut self, now_ms: u64) -> StopAction {
+    pub fn check(&mut self, now_ms: u64) -> StopAction {
         let last = self.abandon_at_ms.saturating_sub(ABANDONED_KILL_MS);
         let first = last.saturating_sub(self.kill_timeout_ms.min(ABANDONED_STOP_MS_MAX));
         let leased = self.lease.map(|lease| {
@@ -109,7 +109,7 @@ mod tests {
         let (mut schedule, mut now, mut signalled) = (StopSchedule::default(), 0, None);
         schedule.accept(terms, now);
         loop {
-            match schedule.look(now) {
+            match schedule.check(now) {
                 StopAction::WaitUntil(time) => now = time,
                 StopAction::Signal => signalled = Some(now),
                 StopAction::Kill => return (signalled, now, schedule.cause),
@@ -155,7 +155,7 @@ mod tests {
             schedule.accept(&terms(2_000, Some(0)), 0);
             schedule.accept(&terms(2_000, Some(13_000)), now);
             schedule.accept(&terms(2_000, None), now);
-            assert_eq!(schedule.look(now), expected);
+            assert_eq!(schedule.check(now), expected);
         }
     }
 }

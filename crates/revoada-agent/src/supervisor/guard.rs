@@ -21,8 +21,8 @@ use crate::system;
 
 /// The socket of the guard, in the agent's folder.
 const SOCKET: &str = "guard.socket";
-/// The interval at which the guard looks at the leases.
-const LOOK: Timespec = Timespec {
+/// The interval at which the guard checks the leases.
+const POLL_INTERVAL: Timespec = Timespec {
     tv_sec: 0,
     tv_nsec: 100_000_000,
 };
@@ -92,7 +92,7 @@ impl GuardedRuns {
 
     /// Kills the runs whose leases are over, by `kill`, which returns true if one had processes. Returns true if the
     /// watchdog is fed.
-    fn look(&mut self, now_ms: u64, kill: &dyn Fn(&TaskRun) -> bool) -> bool {
+    fn check(&mut self, now_ms: u64, kill: &dyn Fn(&TaskRun) -> bool) -> bool {
         self.0
             .retain(|_, run| run.lease.is_some_and(|lease| now_ms < lease.kill_at_ms || kill(run)));
         self.0
@@ -119,7 +119,7 @@ pub(crate) fn guard_main(device: &Path) -> io::Result<()> {
         connections.extend(new.take_if(|new| new.send(format!("{READY}\n").as_bytes())));
         let mut files: Vec<_> = connections.iter().map(|link| link.stream.as_fd()).collect();
         files.push(listener.as_fd());
-        let mut ready = super::readable(&files, Some(&LOOK)).into_iter();
+        let mut ready = super::readable(&files, Some(&POLL_INTERVAL)).into_iter();
         connections.retain_mut(|link| {
             let lines = if ready.next() == Some(true) {
                 link.receive()
@@ -133,7 +133,7 @@ pub(crate) fn guard_main(device: &Path) -> io::Result<()> {
             announced.for_each(|run| runs.accept(run));
             lines.is_ok()
         });
-        if runs.look(boot_time_ms(), &TaskRun::kill) {
+        if runs.check(boot_time_ms(), &TaskRun::kill) {
             drop(watchdog.feed());
         }
         new = revoada_net::listener::accept_waiting(&listener).map(LineConnection::new);
@@ -163,10 +163,10 @@ mod tests {
     #[test]
     fn the_watchdog_starves_only_while_a_process_survives_its_lease() {
         let (mut runs, _) = guarded();
-        assert!(runs.look(13, &|_| panic!("the lease has time left")));
-        assert!(runs.look(14, &|_| true));
-        assert!(!runs.look(15, &|_| true));
-        assert!(runs.look(16, &|_| false));
+        assert!(runs.check(13, &|_| panic!("the lease has time left")));
+        assert!(runs.check(14, &|_| true));
+        assert!(!runs.check(15, &|_| true));
+        assert!(runs.check(16, &|_| false));
         assert!(runs.0.is_empty());
     }
 
@@ -188,6 +188,6 @@ mod tests {
         let (mut runs, run) = guarded();
         let exit = Some(TaskExit::default());
         runs.accept(TaskRun { exit, ..run });
-        assert!(runs.look(20, &|_| panic!("its cgroup is that of the next run")));
+        assert!(runs.check(20, &|_| panic!("its cgroup is that of the next run")));
     }
 }

@@ -18,12 +18,12 @@ use crate::{cgroups, folders, process_table};
 
 /// Time for which supervisors may take to kill their tasks, before those are killed without them.
 const KILL_TIME_MAX: Duration = Duration::from_secs(3);
-/// The pause between two looks at processes that have to end.
-const LOOK: Duration = Duration::from_millis(10);
+/// The pause between two checks of processes that have to end.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Kills the processes of a run whose supervisor is dead, and deletes its container and cgroups. Returns false if some
 /// are left.
-pub(crate) fn clear_away(run: &TaskRun) -> bool {
+pub(crate) fn clean_up(run: &TaskRun) -> bool {
     if run.boot != process_table::boot_id() {
         return true;
     }
@@ -49,7 +49,7 @@ fn holds_within(limit: Duration, condition: &mut dyn FnMut() -> bool) -> bool {
         if start.elapsed() >= limit {
             return false;
         }
-        sleep(LOOK);
+        sleep(POLL_INTERVAL);
     }
     true
 }
@@ -89,7 +89,7 @@ pub(crate) fn halt(agent: &Path, allocations: &[WorkId], gently: bool) -> io::Re
     }
     let limit = Instant::now() + KILL_TIME_MAX + if gently { TASKS_OUTLIVE_NODE } else { Duration::ZERO };
     for link in links.iter_mut().flatten() {
-        drop(link.set_read_timeout(Some(limit.saturating_duration_since(Instant::now()).max(LOOK))));
+        drop(link.set_read_timeout(Some(limit.saturating_duration_since(Instant::now()).max(POLL_INTERVAL))));
         drop(io::copy(link, &mut io::sink()));
     }
     let mut result = Ok(links.len());
@@ -115,7 +115,7 @@ fn finish(folder: &Path) -> io::Result<()> {
         return Ok(());
     };
     run.supervisor.signal(Signal::KILL);
-    if !clear_away(&run) {
+    if !clean_up(&run) {
         let task = folder.file_name().unwrap_or_default();
         return Err(io::Error::other(format!(
             "a process of the task {task:?} survives SIGKILL"

@@ -168,7 +168,7 @@ impl TaskSupervisor {
             reason.truncate(reason.floor_char_boundary(TASK_MESSAGE_BYTES_MAX));
             (exit.cause, exit.message) = (TaskEndCause::StartFailure, reason);
         } else {
-            orders.iter().for_each(|order| self.obey(order));
+            orders.iter().for_each(|order| self.execute_order(order));
             self.follow();
             exit.cause = self.schedule.cause;
         }
@@ -246,7 +246,7 @@ impl TaskSupervisor {
         let mut killed_at_ms = None;
         while let Some(leader) = self.leader {
             let now = boot_time_ms();
-            match self.schedule.look(now) {
+            match self.schedule.check(now) {
                 StopAction::WaitUntil(time) => self.serve_once(time),
                 StopAction::Signal => {
                     let names = [&self.plan.terms.stop_signal, &self.plan.launch.stop_signal];
@@ -386,7 +386,7 @@ impl TaskSupervisor {
         let (outputs, connections) = ready[3..].split_at(self.outputs.len());
         for index in (0..connections.len()).rev().filter(|index| connections[*index]) {
             match self.connections[index].receive() {
-                Ok(orders) => orders.iter().for_each(|order| self.obey(order)),
+                Ok(orders) => orders.iter().for_each(|order| self.execute_order(order)),
                 Err(_) => drop(self.connections.remove(index)),
             }
         }
@@ -450,7 +450,7 @@ impl TaskSupervisor {
             .all(|report| connection.send(&line(report)))
     }
 
-    fn obey(&mut self, order: &[u8]) {
+    fn execute_order(&mut self, order: &[u8]) {
         match serde_json::from_slice(order) {
             Ok(SupervisorOrder::Terms(terms)) => {
                 self.schedule.accept(&terms, boot_time_ms());

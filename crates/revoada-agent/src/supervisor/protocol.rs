@@ -99,7 +99,7 @@ pub(crate) struct SupervisorPlan {
     pub task: String,
     /// Its commands.
     pub launch: TaskLaunch,
-    /// Its surroundings.
+    /// Its confinement.
     pub confinement: TaskConfinement,
     /// The variables from its templates, which the supervisor keeps for the next agent.
     pub template_env: StringMap,

@@ -94,7 +94,7 @@ impl CrashLoops {
     }
 
     /// Returns the time at which a container may count as stable, even if no signal arrives.
-    pub(crate) fn next_look(&self) -> Option<Instant> {
+    pub(crate) fn next_check(&self) -> Option<Instant> {
         let since = self.0.values().filter_map(|crashes| crashes.running_since);
         since.min().map(|since| since + CONTAINERS_CALM_AFTER)
     }
@@ -138,7 +138,7 @@ mod tests {
             Some(RestartPauseChange::Calm(_))
         ));
         assert_eq!(loops.look("a.service", &runs, start + CONTAINERS_CALM_AFTER), None);
-        assert_eq!(loops.next_look(), None);
+        assert_eq!(loops.next_check(), None);
     }
 
     #[test]
@@ -158,7 +158,7 @@ mod tests {
         for mut loops in [seen_to_crash, CrashLoops::default()] {
             assert_eq!(loops.look("a.service", &runs, start), None);
             let calm = start + CONTAINERS_CALM_AFTER;
-            assert_eq!(loops.next_look(), Some(calm));
+            assert_eq!(loops.next_check(), Some(calm));
             let forgiven = loops.look("a.service", &runs, calm);
             assert_eq!(forgiven, Some(RestartPauseChange::Calm(drop_in("a.service"))));
             assert_eq!(loops.look("a.service", &crashed(7), calm), None);

@@ -119,7 +119,7 @@ impl PodKeeper {
                 Ok(true) => return,
                 Ok(false) => {
                     backoff.reset();
-                    let next = [self.crashes.next_look(), self.retry.as_ref().map(|(at, _)| *at)]
+                    let next = [self.crashes.next_check(), self.retry.as_ref().map(|(at, _)| *at)]
                         .into_iter()
                         .flatten()
                         .min();

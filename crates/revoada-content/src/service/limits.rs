@@ -65,7 +65,7 @@ pub const CHANGE_ATTEMPTS_MAX: usize = 64;
 /// The largest answer of the leader to a read, in bytes.
 pub const LEADER_ANSWER_BYTES_MAX: usize = 16 << 20;
 /// Time after which a node that waits for a read asks if it replicates at all.
-pub const LEFT_OUT_LOOK_AFTER: Duration = Duration::from_millis(100);
+pub const REPLICATION_CHECK_AFTER: Duration = Duration::from_millis(100);
 
 /// The longest name of a file, in bytes.
 pub const FILE_NAME_BYTES_MAX: usize = 255;

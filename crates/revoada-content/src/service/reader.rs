@@ -15,7 +15,7 @@ use revoada_store::{Consistency, Keyspace};
 use serde::{Deserialize, Serialize};
 
 use super::ContentService;
-use super::limits::{LEADER_ANSWER_BYTES_MAX, LEFT_OUT_LOOK_AFTER, RECORDS_PAGE};
+use super::limits::{LEADER_ANSWER_BYTES_MAX, RECORDS_PAGE, REPLICATION_CHECK_AFTER};
 use super::record::RecordSlot;
 use crate::ContentError;
 
@@ -86,7 +86,7 @@ impl ContentService {
             return Ok(None);
         }
         let is_left_out = async {
-            tokio::time::sleep(LEFT_OUT_LOOK_AFTER).await;
+            tokio::time::sleep(REPLICATION_CHECK_AFTER).await;
             keyspace.is_left_out().await
         };
         let view = tokio::select! {

@@ -2,8 +2,8 @@
 //!
 //! The collector deletes only records that it has marked before, and only while the key `rescue` is unchanged. A writer
 //! compares each record that it refers to, and writes `rescue` if one is marked. So either the writer sees that a record is
-//! deleted, or the collector looks again. Rejected: a key that every push writes, with which a busy registry would never be
-//! collected.
+//! deleted, or the collector checks again. Rejected: a key that every push writes, with which a busy registry would
+//! never be collected.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -26,7 +26,7 @@ use crate::*;
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
-/// The surroundings of the node under test.
+/// The environment of the node under test.
 #[derive(Default)]
 struct FakeCluster {
     keyspace: MemoryKeyspace,

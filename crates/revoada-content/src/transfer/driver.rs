@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::download::SharedDownload;
 use super::links::{BlobCall, CallReply, ReplyAddress};
-use super::plan::{AskOutcome, FetchNeeds, FetchPlan, FetchStep};
+use super::plan::{ChunkRequestOutcome, FetchNeeds, FetchPlan, FetchStep};
 use super::wire::{BlobReply, BlobRequest};
 use super::{BlobExchange, limits, stopping};
 use crate::ContentError;
@@ -78,7 +78,7 @@ impl DownloadDriver {
         while !self.blob.is_complete() {
             let wanted = self.download.wanted();
             self.ask(&wanted);
-            self.tend(&wanted);
+            self.advance_copy(&wanted);
             if wanted.is_empty() && self.jobs.is_empty() {
                 break;
             }
@@ -182,14 +182,14 @@ impl DownloadDriver {
                 }
                 return;
             }
-            BlobReply::Waiting => AskOutcome::Parked,
+            BlobReply::Waiting => ChunkRequestOutcome::Parked,
             BlobReply::Redirect { node } => {
-                AskOutcome::Redirected(self.exchange.is_other_living(&node).then_some(node))
+                ChunkRequestOutcome::Redirected(self.exchange.is_other_living(&node).then_some(node))
             }
-            BlobReply::Lacking => AskOutcome::Lacking,
-            BlobReply::Offering => AskOutcome::Offering,
-            BlobReply::Failed { message, .. } => self.blame(ticket, &message),
-            BlobReply::Copied | BlobReply::Holds { .. } => self.blame(ticket, "its reply is invalid"),
+            BlobReply::Lacking => ChunkRequestOutcome::Lacking,
+            BlobReply::Offering => ChunkRequestOutcome::Offering,
+            BlobReply::Failed { message, .. } => self.record_failure(ticket, &message),
+            BlobReply::Copied | BlobReply::Holds { .. } => self.record_failure(ticket, "its reply is invalid"),
         };
         self.plan.answered(ticket, outcome);
     }
@@ -203,10 +203,10 @@ impl DownloadDriver {
             } => {
                 let kept_max = self.exchange.downloads().window_share().min(limits::RECENT_CHUNKS_MAX);
                 self.download.announce(chunk, kept_max);
-                self.plan.answered(ticket, AskOutcome::Stored);
+                self.plan.answered(ticket, ChunkRequestOutcome::Stored);
             }
             DiskOutcome::Written { ticket, chunk: None } => {
-                let outcome = self.blame(ticket, "it sent wrong data");
+                let outcome = self.record_failure(ticket, "it sent wrong data");
                 let (blob, reason) = (self.blob.layout().address, self.trouble.as_deref());
                 tracing::warn!(%blob, reason, "discarded a chunk, and stopped asking its sender");
                 self.plan.answered(ticket, outcome);
@@ -214,15 +214,15 @@ impl DownloadDriver {
         }
     }
 
-    fn blame(&mut self, ticket: u64, reason: &str) -> AskOutcome {
+    fn record_failure(&mut self, ticket: u64, reason: &str) -> ChunkRequestOutcome {
         if let Some(node) = self.plan.asked(ticket) {
             self.trouble = Some(format!("{}: {reason}", self.exchange.name(&node)));
         }
-        AskOutcome::Failed
+        ChunkRequestOutcome::Failed
     }
 
     /// Starts the next work on the copy as a whole, if there is any.
-    fn tend(&mut self, wanted: &[Range<u32>]) {
+    fn advance_copy(&mut self, wanted: &[Range<u32>]) {
         let job = if self.is_tending {
             return;
         } else if self.blob.is_ready_to_seal() {

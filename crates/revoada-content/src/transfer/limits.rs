@@ -48,7 +48,7 @@ pub const REPLY_WAIT_MAX: Duration = Duration::from_secs(60);
 pub const DISK_WAIT_MAX: Duration = Duration::from_secs(120);
 
 /// The time after which a download asks another node for a chunk, unless chunks usually take long.
-pub const PATIENCE: Duration = Duration::from_secs(1);
+pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The time that a download waits longer for a relay that waits itself. The head of a chain then turns from a hanging holder
 /// first, and the others stay in the chain.
@@ -97,7 +97,7 @@ pub const SLOW_PAUSE_FACTOR: u32 = 20;
 pub const PROBES_MAX: usize = 16;
 
 /// The members that a download asks in all while a late node may still deliver.
-pub const HOPEFUL_PROBES_MAX: usize = 32;
+pub const SPECULATIVE_PROBES_MAX: usize = 32;
 
 /// The longest wait for a member's answer to a probe.
 pub const PROBE_WAIT_MAX: Duration = Duration::from_secs(3);

@@ -52,8 +52,8 @@ impl FetchPace {
     }
 
     /// Returns the time after which a chunk is late.
-    pub fn patience(&self) -> Duration {
-        (3 * self.usual.unwrap_or_default()).clamp(limits::PATIENCE, limits::LINK_SILENCE_MAX)
+    pub fn chunk_timeout(&self) -> Duration {
+        (3 * self.usual.unwrap_or_default()).clamp(limits::REQUEST_TIMEOUT, limits::LINK_SILENCE_MAX)
     }
 
     /// Returns true if a node has recently been much slower than its rivals.

@@ -15,7 +15,7 @@ use revoada_attest::NodeId;
 use super::limits;
 use super::pace::FetchPace;
 use super::routes::{self, SegmentRoute, SegmentRoutes};
-use super::wire::ChunkAskMode;
+use super::wire::ChunkRequestMode;
 
 /// The state of one download. Times count from its start.
 pub(super) struct FetchPlan {
@@ -29,7 +29,7 @@ pub(super) struct FetchPlan {
     failed: BTreeSet<NodeId>,
     attempts: BTreeMap<u32, ChunkAttempt>,
     routes: SegmentRoutes,
-    asks: BTreeMap<u64, OpenAsk>,
+    asks: BTreeMap<u64, OpenChunkRequest>,
     tickets: u64,
     /// The turn among the wanted ranges.
     turn: usize,
@@ -68,7 +68,7 @@ pub(super) enum FetchStep {
         ticket: u64,
         node: NodeId,
         chunk: u32,
-        mode: ChunkAskMode,
+        mode: ChunkRequestMode,
     },
     Probe {
         ticket: u64,
@@ -82,7 +82,7 @@ pub(super) enum FetchStep {
 
 /// An answer other than the chunk itself, or the verdict on a chunk that has arrived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum AskOutcome {
+pub(super) enum ChunkRequestOutcome {
     Parked,
     /// The node has named another; none if that one is not alive.
     Redirected(Option<NodeId>),
@@ -101,18 +101,18 @@ struct ChunkAttempt {
     is_direct: bool,
 }
 
-struct OpenAsk {
+struct OpenChunkRequest {
     node: NodeId,
     /// None for a probe.
     chunk: Option<u32>,
-    mode: ChunkAskMode,
+    mode: ChunkRequestMode,
     sent: Duration,
     is_parked: bool,
-    stage: AskStage,
+    stage: ChunkRequestStage,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum AskStage {
+enum ChunkRequestStage {
     Sent,
     Late,
     Arrived,
@@ -155,8 +155,8 @@ impl FetchPlan {
 
     /// Returns the time at which [`Self::steps`] has to be called if nothing else happens.
     pub fn deadline(&self) -> Option<Duration> {
-        let patience = self.pace.patience();
-        self.asks.values().filter_map(|ask| ask.deadline(patience)).min()
+        let timeout = self.pace.chunk_timeout();
+        self.asks.values().filter_map(|ask| ask.deadline(timeout)).min()
     }
 
     /// Returns everything that is to be done now.
@@ -167,13 +167,13 @@ impl FetchPlan {
         });
         self.routes.retain(|segment| needs.lacks_any(segment));
         self.begin(needs);
-        let timely = self.asks.values().filter(|ask| ask.stage != AskStage::Late);
+        let timely = self.asks.values().filter(|ask| ask.stage != ChunkRequestStage::Late);
         let underway: Vec<u32> = timely.filter_map(|ask| ask.chunk).collect();
         let waiting = self.attempts.keys().filter(|chunk| !underway.contains(chunk));
         let mut steps = Vec::new();
         for chunk in waiting.copied().collect::<Vec<u32>>() {
             if !self.awaits_route(chunk) {
-                self.pursue(chunk, needs, now, &mut steps);
+                self.request_next(chunk, needs, now, &mut steps);
             }
         }
         steps
@@ -182,7 +182,7 @@ impl FetchPlan {
     /// Takes the arrival of a chunk. Returns its index if it is still needed; then a verdict has to follow.
     pub fn arrived(&mut self, ticket: u64, now: Duration) -> Option<u32> {
         let ask = self.asks.get_mut(&ticket)?;
-        ask.stage = AskStage::Arrived;
+        ask.stage = ChunkRequestStage::Arrived;
         match ask.is_parked {
             true => self.pace.record_parked(now),
             false => self.pace.record(ask.node, now - ask.sent, &self.holders, now),
@@ -195,16 +195,16 @@ impl FetchPlan {
         chunk
     }
 
-    pub fn answered(&mut self, ticket: u64, outcome: AskOutcome) {
+    pub fn answered(&mut self, ticket: u64, outcome: ChunkRequestOutcome) {
         let Some(mut ask) = self.asks.remove(&ticket) else {
             return;
         };
         match (outcome, ask.chunk) {
-            (AskOutcome::Parked, Some(_)) => {
+            (ChunkRequestOutcome::Parked, Some(_)) => {
                 ask.is_parked = true;
                 self.asks.insert(ticket, ask);
             }
-            (AskOutcome::Redirected(relay), Some(chunk)) if ask.mode == ChunkAskMode::Shared => {
+            (ChunkRequestOutcome::Redirected(relay), Some(chunk)) if ask.mode == ChunkRequestMode::Shared => {
                 if let Some(attempt) = self.attempts.get_mut(&chunk) {
                     attempt.relay = relay;
                     attempt.is_direct = true;
@@ -214,17 +214,17 @@ impl FetchPlan {
                         .learn(chunk, relay.map_or(SegmentRoute::Holders, SegmentRoute::Relay));
                 }
             }
-            (AskOutcome::Lacking, Some(chunk)) => {
+            (ChunkRequestOutcome::Lacking, Some(chunk)) => {
                 if let Some(attempt) = self.attempts.get_mut(&chunk) {
                     attempt.lacking.push(ask.node);
                 }
             }
-            (AskOutcome::Stored, Some(chunk)) => {
+            (ChunkRequestOutcome::Stored, Some(chunk)) => {
                 self.attempts.remove(&chunk);
                 self.has_progress = true;
             }
-            (AskOutcome::Lacking, None) => {}
-            (AskOutcome::Offering, None) => self.spares.push(ask.node),
+            (ChunkRequestOutcome::Lacking, None) => {}
+            (ChunkRequestOutcome::Offering, None) => self.spares.push(ask.node),
             _ => self.drop_node(ask.node),
         }
     }
@@ -232,18 +232,18 @@ impl FetchPlan {
     fn drop_node(&mut self, node: NodeId) {
         self.failed.insert(node);
         self.asks
-            .retain(|_, ask| ask.node != node || ask.stage == AskStage::Arrived);
+            .retain(|_, ask| ask.node != node || ask.stage == ChunkRequestStage::Arrived);
     }
 
     fn expire(&mut self, now: Duration) {
-        let patience = self.pace.patience();
+        let timeout = self.pace.chunk_timeout();
         let mut silent = Vec::new();
-        let is_due = |ask: &&mut OpenAsk| ask.deadline(patience).is_some_and(|deadline| deadline <= now);
+        let is_due = |ask: &&mut OpenChunkRequest| ask.deadline(timeout).is_some_and(|deadline| deadline <= now);
         for ask in self.asks.values_mut().filter(is_due) {
-            if ask.stage == AskStage::Late {
+            if ask.stage == ChunkRequestStage::Late {
                 silent.push(ask.node);
             }
-            ask.stage = AskStage::Late;
+            ask.stage = ChunkRequestStage::Late;
             if let Some(attempt) = ask.chunk.and_then(|chunk| self.attempts.get_mut(&chunk)) {
                 attempt.is_direct = true;
             }
@@ -257,7 +257,8 @@ impl FetchPlan {
     ///
     /// A parked request takes no room on any link, so a download that is held back asks past it, and overtakes its relay.
     fn begin(&mut self, needs: &FetchNeeds<'_>) {
-        let is_parked = |ask: &&OpenAsk| self.pace.is_held_back() && ask.is_parked && ask.stage == AskStage::Sent;
+        let is_parked =
+            |ask: &&OpenChunkRequest| self.pace.is_held_back() && ask.is_parked && ask.stage == ChunkRequestStage::Sent;
         let parked = self.asks.values().filter(is_parked).count();
         let room = self.pace.window().min(needs.window_max) + parked.min(limits::PARKED_CHUNKS_MAX);
         let mut exhausted = 0;
@@ -288,7 +289,7 @@ impl FetchPlan {
     }
 
     /// Finds the next node to ask for a chunk that is not on its way.
-    fn pursue(&mut self, chunk: u32, needs: &FetchNeeds<'_>, now: Duration, steps: &mut Vec<FetchStep>) {
+    fn request_next(&mut self, chunk: u32, needs: &FetchNeeds<'_>, now: Duration, steps: &mut Vec<FetchStep>) {
         if let Some((node, mode)) = self.choose(chunk, now) {
             let ticket = self.open(node, Some(chunk), mode, now);
             return steps.push(FetchStep::Ask {
@@ -304,15 +305,15 @@ impl FetchPlan {
         if has_hope || self.asks.values().any(|ask| ask.chunk.is_none()) {
             return;
         }
-        if self.deserves_retry(now) {
+        if self.is_worth_retrying(now) {
             self.forget_failures();
-            return self.pursue(chunk, needs, now, steps);
+            return self.request_next(chunk, needs, now, steps);
         }
         self.attempts.remove(&chunk);
         steps.push(FetchStep::GiveUp { chunk });
     }
 
-    fn choose(&mut self, chunk: u32, now: Duration) -> Option<(NodeId, ChunkAskMode)> {
+    fn choose(&mut self, chunk: u32, now: Duration) -> Option<(NodeId, ChunkRequestMode)> {
         let attempt = self.attempts.get_mut(&chunk)?;
         let route = self.routes.of(chunk).filter(|route| *route != SegmentRoute::EachChunk);
         if let Some(route) = route.filter(|_| !attempt.is_direct) {
@@ -321,15 +322,15 @@ impl FetchPlan {
         }
         let (relay, is_direct) = (attempt.relay.take(), attempt.is_direct);
         if let Some(relay) = relay.filter(|relay| !self.failed.contains(relay) && !self.is_late(relay)) {
-            return Some((relay, ChunkAskMode::Relayed));
+            return Some((relay, ChunkRequestMode::Relayed));
         }
         let timely = self.sources_of(chunk).filter(|node| !self.is_late(node));
         let node = timely.min_by_key(|node| self.pace.is_slow(node, now))?;
         if !is_direct {
-            return Some((node, ChunkAskMode::Shared));
+            return Some((node, ChunkRequestMode::Shared));
         }
         self.routes.abandon(chunk);
-        Some((node, ChunkAskMode::Direct))
+        Some((node, ChunkRequestMode::Direct))
     }
 
     /// Returns the nodes that may have a chunk, its own holder first.
@@ -341,20 +342,20 @@ impl FetchPlan {
 
     fn is_late(&self, node: &NodeId) -> bool {
         let mut asks = self.asks.values();
-        asks.any(|ask| ask.stage == AskStage::Late && ask.node == *node)
+        asks.any(|ask| ask.stage == ChunkRequestStage::Late && ask.node == *node)
     }
 
     /// Probes further members. With hope of a late chunk it stops early, so that a slow link does not call the whole cluster.
     fn search(&mut self, has_hope: bool, needs: &FetchNeeds<'_>, now: Duration, steps: &mut Vec<FetchStep>) {
-        let is_probe = |ask: &&OpenAsk| ask.chunk.is_none() && ask.stage == AskStage::Sent;
+        let is_probe = |ask: &&OpenChunkRequest| ask.chunk.is_none() && ask.stage == ChunkRequestStage::Sent;
         let mut probes = self.asks.values().filter(is_probe).count();
-        while probes < limits::PROBES_MAX && !(has_hope && self.probed >= limits::HOPEFUL_PROBES_MAX) {
+        while probes < limits::PROBES_MAX && !(has_hope && self.probed >= limits::SPECULATIVE_PROBES_MAX) {
             let unprobed = self.unprobed.get_or_insert_with(|| (needs.members)().into());
             let Some(node) = unprobed.pop_front() else {
                 return;
             };
             if !self.holders.contains(&node) && !self.spares.contains(&node) && !self.failed.contains(&node) {
-                let ticket = self.open(node, None, ChunkAskMode::Direct, now);
+                let ticket = self.open(node, None, ChunkRequestMode::Direct, now);
                 steps.push(FetchStep::Probe { ticket, node });
                 probes += 1;
                 self.probed += 1;
@@ -364,9 +365,9 @@ impl FetchPlan {
 
     /// Returns true if the failures may be over: the download has advanced since, or a holder failed at once, as on a connection
     /// from before its restart.
-    fn deserves_retry(&self, now: Duration) -> bool {
+    fn is_worth_retrying(&self, now: Duration) -> bool {
         let has_failed_holder = self.holders.iter().any(|holder| self.failed.contains(holder));
-        self.has_progress || (!self.was_retried && has_failed_holder && now < limits::PATIENCE)
+        self.has_progress || (!self.was_retried && has_failed_holder && now < limits::REQUEST_TIMEOUT)
     }
 
     fn forget_failures(&mut self) {
@@ -380,14 +381,14 @@ impl FetchPlan {
         self.was_retried = true;
     }
 
-    fn open(&mut self, node: NodeId, chunk: Option<u32>, mode: ChunkAskMode, now: Duration) -> u64 {
-        let ask = OpenAsk {
+    fn open(&mut self, node: NodeId, chunk: Option<u32>, mode: ChunkRequestMode, now: Duration) -> u64 {
+        let ask = OpenChunkRequest {
             node,
             chunk,
             mode,
             sent: now,
             is_parked: false,
-            stage: AskStage::Sent,
+            stage: ChunkRequestStage::Sent,
         };
         self.tickets += 1;
         self.asks.insert(self.tickets, ask);
@@ -395,16 +396,16 @@ impl FetchPlan {
     }
 }
 
-impl OpenAsk {
+impl OpenChunkRequest {
     /// Returns the time at which it becomes late, or at which its node counts as failed if it is late already.
-    fn deadline(&self, patience: Duration) -> Option<Duration> {
+    fn deadline(&self, timeout: Duration) -> Option<Duration> {
         let wait = match (self.stage, self.chunk) {
-            (AskStage::Arrived, _) => return None,
-            (AskStage::Sent, Some(_)) if self.is_parked => patience + limits::PARKED_GRACE,
-            (AskStage::Sent, Some(_)) => patience,
-            (AskStage::Sent, None) => limits::PATIENCE,
-            (AskStage::Late, Some(_)) => limits::REPLY_WAIT_MAX,
-            (AskStage::Late, None) => limits::PROBE_WAIT_MAX,
+            (ChunkRequestStage::Arrived, _) => return None,
+            (ChunkRequestStage::Sent, Some(_)) if self.is_parked => timeout + limits::PARKED_GRACE,
+            (ChunkRequestStage::Sent, Some(_)) => timeout,
+            (ChunkRequestStage::Sent, None) => limits::REQUEST_TIMEOUT,
+            (ChunkRequestStage::Late, Some(_)) => limits::REPLY_WAIT_MAX,
+            (ChunkRequestStage::Late, None) => limits::PROBE_WAIT_MAX,
         };
         Some(self.sent + wait)
     }

@@ -17,7 +17,7 @@ use revoada_mesh::transport::FramedStream;
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 use tokio::time::{sleep, timeout};
 
-use super::wire::{self, BlobReply, BlobRequest, ChunkAskMode};
+use super::wire::{self, BlobReply, BlobRequest, ChunkRequestMode};
 use super::{BlobExchange, BlobSource, limits};
 use crate::ContentError;
 use crate::store::OpenBlob;
@@ -162,16 +162,16 @@ impl BlobSession<'_> {
         }
     }
 
-    async fn answer_chunk(&self, call: u64, blob: &OpenBlob, chunk: u32, mode: ChunkAskMode) {
-        if mode == ChunkAskMode::Shared
+    async fn answer_chunk(&self, call: u64, blob: &OpenBlob, chunk: u32, mode: ChunkRequestMode) {
+        if mode == ChunkRequestMode::Shared
             && let Some(node) = self.exchange.relay_for(blob, chunk, self.peer)
         {
             return self.reply(call, &BlobReply::Redirect { node }).await;
         }
-        if mode == ChunkAskMode::Direct {
+        if mode == ChunkRequestMode::Direct {
             self.exchange.withdraw_relay_of(blob, chunk, self.peer);
         }
-        if mode == ChunkAskMode::Relayed
+        if mode == ChunkRequestMode::Relayed
             && !blob.expects(chunk)
             && let Some(download) = self.exchange.downloads().find(&blob.layout().address)
             && download.wanted().iter().any(|range| range.contains(&chunk))

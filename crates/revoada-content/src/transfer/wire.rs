@@ -15,7 +15,7 @@ use crate::{ContentAddress, ContentError};
 /// The answers that a request for a chunk accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(super) enum ChunkAskMode {
+pub(super) enum ChunkRequestMode {
     /// The node may name another that has asked for the chunk before, and may name the caller to the next one.
     Shared,
     /// The node sends the chunk if it has it.
@@ -32,7 +32,7 @@ pub(super) enum BlobRequest {
         address: ContentAddress,
         size_bytes: u64,
         chunk: u32,
-        mode: ChunkAskMode,
+        mode: ChunkRequestMode,
     },
     /// Asks whether the node has any part of a blob.
     Probe { address: ContentAddress },

@@ -37,7 +37,7 @@ pub struct SilentNode {
 impl FenceContacts {
     /// Notes the arrival of a renewal. Call this before the renewal is answered, with the time at which it arrived.
     pub fn renewed(&mut self, node: NodeId, session: u64, at: Duration) {
-        // A session that no look has seen yet counts from the first one, which is later.
+        // A session that no check has seen yet counts from the first one, which is later.
         if let Some(contact) = self.nodes.get_mut(&node).filter(|contact| contact.session == session) {
             contact.last = contact.last.max(at);
         }

@@ -77,8 +77,8 @@ impl FenceGuard {
 
     /// Decides what to do until the next check.
     ///
-    /// `lease` is the newest one that the node has written, and `left` the number of processes that the last check's kill
-    /// has left; none if the last check ordered no kill.
+    /// `lease` is the newest one that the node has written, and `left` the number of processes that remain after
+    /// the last kill; none if the last check ordered no kill.
     pub fn look(&mut self, now: BootTime, lease: Option<&FenceLease>, left: Option<usize>) -> GuardOrder {
         if let Some(lease) = lease.filter(|lease| self.accepts(lease, now)) {
             self.lease = Some(*lease);

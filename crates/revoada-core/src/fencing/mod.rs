@@ -45,7 +45,7 @@ pub struct FenceTiming {
     pub kill: Duration,
     /// The watchdog is no longer fed if anything is left. It resets the machine before `hold`.
     pub starve: Duration,
-    /// The interval at which the guard looks at the lease.
+    /// The interval at which the guard checks the lease.
     pub look: Duration,
 }
 

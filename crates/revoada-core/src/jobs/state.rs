@@ -356,7 +356,7 @@ impl WorkState {
     }
 
     /// Takes back an index at which nothing was written.
-    pub(super) fn retreat(&mut self) {
+    pub(super) fn release_index(&mut self) {
         self.counters.index -= 1;
     }
 

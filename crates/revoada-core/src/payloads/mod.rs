@@ -69,7 +69,7 @@ pub const fn lingers(face: FaceKind) -> Duration {
     if payloads(face).is_empty() {
         return Duration::ZERO;
     }
-    limits::PROGRAMS_KEPT_MAX.saturating_add(limits::PROGRAM_STOP_MAX)
+    limits::COMPONENTS_KEPT_MAX.saturating_add(limits::COMPONENT_STOP_MAX)
 }
 
 /// The state of a component on one node.
@@ -290,7 +290,7 @@ impl ComponentObservations<'_> {
     }
 
     /// Allows a node that left the control plane to stop its components once those of its successors are ready or,
-    /// after [`limits::PROGRAMS_KEPT_MAX`], once one successor serves the API.
+    /// after [`limits::COMPONENTS_KEPT_MAX`], once one successor serves the API.
     fn may_stop(&self, all: &[ControlPlaneComponent]) -> bool {
         // It no longer receives the log, so its components are of no use to anybody.
         let is_out = !self.roles.get(&self.me).is_some_and(NodeRecord::is_member);
@@ -299,7 +299,7 @@ impl ComponentObservations<'_> {
         }
         let successors = self.roles.members().filter(|record| record.is_voter());
         let mut living = successors.filter_map(|record| self.programs.get(&record.id)).peekable();
-        if self.released >= limits::PROGRAMS_KEPT_MAX {
+        if self.released >= limits::COMPONENTS_KEPT_MAX {
             return living.any(|programs| serves(all, programs));
         }
         living.peek().is_some() && living.all(|programs| all.iter().all(|payload| is_ready(programs, payload)))

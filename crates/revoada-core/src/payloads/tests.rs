@@ -124,7 +124,7 @@ fn a_node_that_loses_the_role_waits_for_its_successors_and_stops_the_api_server_
     let last = (1, vec![seen(KUBE_APISERVER, Ready)]);
     assert_eq!(decided(&[2, 3], Current, 1, &[last.clone(), there]), [Stops; 3]);
     // It does not wait forever for successors, unless nobody else would serve the API.
-    let too_long = limits::PROGRAMS_KEPT_MAX.as_secs();
+    let too_long = limits::COMPONENTS_KEPT_MAX.as_secs();
     let nobody = successor(all(NotReady));
     assert_eq!(
         decided(&[2, 3], Current, too_long, &[last.clone(), nobody]),

@@ -489,7 +489,7 @@ type JsonValues = Vec<(Value, Range<usize>)>;
 /// offset of the first part that is one too many.
 fn cut(text: &str, parts_max: usize) -> Result<Vec<Range<usize>>, usize> {
     let mut parts = Vec::new();
-    let mut add = |part: Range<usize>| match is_void(&text[part.clone()]) {
+    let mut add = |part: Range<usize>| match is_blank(&text[part.clone()]) {
         true => Ok(()),
         false if parts.len() == parts_max => Err(part.start),
         false => {
@@ -519,14 +519,14 @@ fn cut(text: &str, parts_max: usize) -> Result<Vec<Range<usize>>, usize> {
 }
 
 /// Returns true if a part has nothing but comments.
-fn is_void(part: &str) -> bool {
+fn is_blank(part: &str) -> bool {
     part.lines()
         .all(|line| line.trim_start().is_empty() || line.trim_start().starts_with('#'))
 }
 
 /// Returns true if a part has directives, and nothing else but comments.
 fn ends_in_directives(part: &str) -> bool {
-    !is_void(part) && part.lines().all(|line| line.starts_with('%') || is_void(line))
+    !is_blank(part) && part.lines().all(|line| line.starts_with('%') || is_blank(line))
 }
 
 /// Recognizes HCL by an attribute or block at the beginning. In YAML, `a = b` is a lone scalar, never a mapping.

@@ -350,7 +350,7 @@ impl Roles {
         match note {
             RoleNote::Confirm { .. } => record.moving = None,
             RoleNote::Lost { at_ms, .. } => record.lose(*at_ms),
-            RoleNote::Returned { at_ms, excused, .. } => record.come_back(*at_ms, *excused),
+            RoleNote::Returned { at_ms, excused, .. } => record.mark_reachable(*at_ms, *excused),
             RoleNote::Excuse { .. } => record.excuse(),
             RoleNote::Located { location, .. } => record.location = location.clone(),
             RoleNote::Drain { on, .. } => {
@@ -531,7 +531,7 @@ impl NodeRecord {
         }
     }
 
-    fn come_back(&mut self, at_ms: u64, excused: bool) {
+    fn mark_reachable(&mut self, at_ms: u64, excused: bool) {
         if self.lost_since_ms.take().is_none() {
             return;
         }

@@ -293,7 +293,7 @@ impl VersionTrails {
         earlier.chain([(&trail.last, None)]).map(read).collect()
     }
 
-    /// Returns the groups of the resources that have a trail, in order. It costs one look-up for each.
+    /// Returns the groups of the resources that have a trail, in order. It costs one lookup for each.
     pub fn groups(&self) -> Vec<String> {
         let (mut groups, mut from) = (Vec::new(), RESOURCE_PREFIX.to_vec());
         loop {

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use revoada_core::keyspace::{KeyspaceOperation, KeyspaceView, Revision};
-use revoada_core::limits::{KEYSPACE_BYTES, KEYSPACE_ENTRY_BYTES, QUOTA_FREE_PERCENT, QUOTA_LOOK};
+use revoada_core::limits::{KEYSPACE_BYTES, KEYSPACE_ENTRY_BYTES, QUOTA_FREE_PERCENT, QUOTA_POLL};
 use revoada_etcd_api::etcdserverpb::{AlarmMember, AlarmType};
 use revoada_store::KeyspaceRoom;
 use serde::{Deserialize, Serialize};
@@ -136,7 +136,7 @@ impl EtcdFace {
         let Some(quota) = self.options.quota_bytes.filter(|_| self.options.recovers) else {
             return;
         };
-        let mut looks = tokio::time::interval(QUOTA_LOOK);
+        let mut looks = tokio::time::interval(QUOTA_POLL);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut before = 0;
         loop {

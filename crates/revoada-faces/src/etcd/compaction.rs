@@ -52,7 +52,7 @@ impl CompactionSchedule {
 
     /// Records the present revision, at the time `now` since the first check. Returns the revision to compact to, if one
     /// is due.
-    fn look(&mut self, now: Duration, revision: Revision) -> Option<Revision> {
+    fn record(&mut self, now: Duration, revision: Revision) -> Option<Revision> {
         let due = match self.rule {
             AutoCompaction::Periodic(age) => {
                 let wait = if self.has_begun { age.min(PERIOD_MAX) } else { age };
@@ -80,7 +80,7 @@ impl CompactionSchedule {
 impl EtcdFace {
     /// Runs the background work of the etcd API until `stopping`: compaction, the end of NOSPACE alarms, and the check
     /// that this node follows the cluster. Call it once, beside [`Self::service`].
-    pub async fn keep_house(self) {
+    pub async fn run_maintenance(self) {
         let mut stopping = std::pin::pin!(self.stopping());
         tokio::select! {
             _ = async { tokio::join!(self.compact(), self.recover(), self.keep_checking_state()) } => {}
@@ -99,7 +99,7 @@ impl EtcdFace {
         loop {
             looks.tick().await;
             let now = start.elapsed();
-            let due = schedule.look(now, self.revision());
+            let due = schedule.record(now, self.revision());
             let leads = self.group.standing().leader == Some(self.member_id);
             let Some(revision) = due.filter(|_| leads) else {
                 continue;
@@ -133,7 +133,7 @@ mod tests {
         let mut now = Duration::ZERO;
         while now < MINUTE * count {
             let revision = 1 + now.as_secs() / 6;
-            if let Some(due) = schedule.look(now, revision) {
+            if let Some(due) = schedule.record(now, revision) {
                 schedule.done(now, due);
                 done.push(((now.as_secs() / 60) as u32, due));
             }

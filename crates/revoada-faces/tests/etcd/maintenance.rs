@@ -280,7 +280,7 @@ async fn the_leader_compacts_revisions_older_than_the_retention() {
     };
     let served = face_with(options);
     let face = served.clone().service();
-    let house = tokio::spawn(served.keep_house());
+    let house = tokio::spawn(served.run_maintenance());
     let mut kv = KvClient::new(face.clone());
     let first = kv
         .put(put("a", "0"))
@@ -320,7 +320,7 @@ async fn a_full_keyspace_with_automatic_recovery_accepts_puts_again_once_space_i
     };
     let served = face_with(options);
     let face = served.clone().service();
-    let house = tokio::spawn(served.keep_house());
+    let house = tokio::spawn(served.run_maintenance());
     let mut kv = KvClient::new(face.clone());
     let large = put("large", &"b".repeat(4_096));
     while kv.put(large.clone()).await.is_ok() {}

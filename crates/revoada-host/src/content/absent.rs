@@ -9,7 +9,7 @@ use revoada_mesh::transport::ConnectionHandler;
 use revoada_node::features::NodeFeatures;
 use tokio_util::sync::CancellationToken;
 
-use super::ContentSurroundings;
+use super::ContentDependencies;
 use crate::boot::BootError;
 use crate::served::unserved_content;
 
@@ -33,7 +33,7 @@ impl NoContentHealth {
 pub(crate) enum NoContent {}
 
 impl NoContent {
-    pub async fn start(node: ContentSurroundings<'_>) -> Result<Option<Self>, BootError> {
+    pub async fn start(node: ContentDependencies<'_>) -> Result<Option<Self>, BootError> {
         if let Some(why) = unserved_content(node.cluster_file.declaration()) {
             tracing::warn!("{why}");
         }

@@ -9,13 +9,13 @@ use std::time::Duration;
 use revoada_core::declaration::{FaceKind, UpstreamRegistry};
 use revoada_net::task;
 
-use super::ContentSurroundings;
+use super::ContentDependencies;
 use crate::engine_files::{containerd_advice, keep_for_containerd};
 
 /// The default socket of containerd.
 const USUAL_SOCKET: &str = "/run/containerd/containerd.sock";
 /// Interval at which a node looks for a containerd that does not run yet.
-const SOCKET_LOOK_EVERY: Duration = Duration::from_secs(2);
+const SOCKET_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The containerd of a machine that runs Pods of Kubernetes.
 #[derive(Clone)]
@@ -26,7 +26,7 @@ pub(super) struct KubeletRuntime {
 
 impl KubeletRuntime {
     /// Returns none unless the node is one of Kubernetes, and alone on its machine.
-    pub fn of(node: &ContentSurroundings<'_>) -> Option<Self> {
+    pub fn of(node: &ContentDependencies<'_>) -> Option<Self> {
         let declaration = node.cluster_file.declaration();
         let has_own_machine = !node.member.address().get().ip().is_loopback();
         let configured = node
@@ -44,7 +44,7 @@ impl KubeletRuntime {
     /// Writes its files as soon as it runs.
     pub async fn configure(self, port: u16) {
         while !tokio::fs::try_exists(&self.socket).await.unwrap_or(false) {
-            tokio::time::sleep(SOCKET_LOOK_EVERY).await;
+            tokio::time::sleep(SOCKET_POLL_INTERVAL).await;
         }
         drop(task::spawn_blocking(move || self.write(Path::new("/"), port)).await);
     }

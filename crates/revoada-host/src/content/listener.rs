@@ -22,8 +22,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::listen::{ListenerOrigins, http_server, take_over};
 
-/// Interval at which a node looks whether its cluster can have a registry.
-pub(super) const LEVEL_LOOK_EVERY: Duration = Duration::from_millis(500);
+/// Interval at which a node checks whether its cluster can have a registry.
+pub(super) const LEVEL_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The header by which agents distinguish their cluster's registry from another cluster's on the same machine.
 const CLUSTER_HEADER: HeaderName = HeaderName::from_static("x-revoada-cluster");
 

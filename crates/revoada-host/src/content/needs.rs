@@ -13,7 +13,7 @@ use revoada_core::keyspace::{KeyRange, KeyspaceView, RangeQuery, space};
 use revoada_net::task;
 use revoada_store::{Consistency, Keyspace, ListRequest, StoreBackend};
 
-use super::ContentSurroundings;
+use super::ContentDependencies;
 use super::image_names::{FoundImageNames, needed};
 
 /// The most keys that are read at a time.
@@ -28,7 +28,7 @@ pub(super) struct DeclaredImages {
 }
 
 impl DeclaredImages {
-    pub fn new(node: &ContentSurroundings<'_>) -> Self {
+    pub fn new(node: &ContentDependencies<'_>) -> Self {
         Self {
             keyspace: node.keyspace.clone(),
             resources: node.resources.clone(),

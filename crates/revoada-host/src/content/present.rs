@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use super::containerd::KubeletRuntime;
 use super::needs::DeclaredImages;
 use super::peers::MemberPeers;
-use super::{CONTENT_FOLDER, ContentSurroundings, listener, login};
+use super::{CONTENT_FOLDER, ContentDependencies, listener, login};
 use crate::boot::BootError;
 use crate::listen::ListenerOrigins;
 
@@ -33,7 +33,7 @@ pub(crate) struct NodeContent {
 
 impl NodeContent {
     /// Opens the node's blobs. A member in the sense of etcd has none.
-    pub async fn start(node: ContentSurroundings<'_>) -> Result<Option<Self>, BootError> {
+    pub async fn start(node: ContentDependencies<'_>) -> Result<Option<Self>, BootError> {
         if node.options.as_member.is_some() {
             return Ok(None);
         }
@@ -124,7 +124,7 @@ impl NodeContent {
     async fn listen(&self, stop: CancellationToken) {
         let Some(address) = self.address else { return };
         while self.service.require_level().await.is_err() {
-            tokio::time::sleep(listener::LEVEL_LOOK_EVERY).await;
+            tokio::time::sleep(listener::LEVEL_POLL_INTERVAL).await;
         }
         let registry = self.registry.clone();
         let answer: listener::RegistryHandler = Arc::new(move |client, request| {

@@ -91,7 +91,7 @@ impl HttpsAuthorityChange {
 impl StoredHttpsAuthority {
     /// Returns the change that these members and this time require.
     pub fn due(&self, members: &BTreeSet<NodeId>, now_ms: u64) -> Option<HttpsAuthorityChange> {
-        let soon_ms = now_ms + milliseconds(limits::HTTPS_AUTHORITY_REPLACED);
+        let soon_ms = now_ms + milliseconds(limits::HTTPS_CA_ROTATE_BEFORE);
         if !self.key.holders().is_subset(members) {
             Some(HttpsAuthorityChange::Exposed)
         } else if self.public.valid_until_ms < soon_ms {
@@ -116,7 +116,7 @@ impl StoredHttpsAuthority {
             }
             other => other,
         };
-        let (key, valid_until_ms) = (new_key()?, now_ms + milliseconds(limits::HTTPS_AUTHORITY_VALID));
+        let (key, valid_until_ms) = (new_key()?, now_ms + milliseconds(limits::HTTPS_CA_VALID));
         let signer = CertificateSigner::of_cluster(&key, valid_until_ms)?;
         let certificate = signer.certify(&signer)?;
         let sha256 = tls::fingerprint(&tls::certificates_in(&certificate)?[0]);
@@ -126,7 +126,7 @@ impl StoredHttpsAuthority {
             let certificate = present.public.certificate;
             (former, rotation) = (present.public.former, present.rotation);
             former.insert(0, FormerHttpsAuthority { certificate, successor });
-            former.truncate(limits::HTTPS_FORMER_AUTHORITIES_MAX);
+            former.truncate(limits::HTTPS_FORMER_CAS_MAX);
         }
         if change == HttpsAuthorityChange::Requested {
             rotation = RequestedHttpsRotation {

@@ -257,7 +257,7 @@ impl NodeCertificates {
         self.publish(&record.public)?;
         if next.rotation != record.rotation.id && record.rotation.nodes.contains(&me.id()) {
             if self.own().is_some() {
-                self.set_own_aside()?;
+                self.back_up_own()?;
                 next.write_first_certificate(&self.folder, &names)?;
                 tracing::info!("replaced this node's own {CERTIFICATE}, which is now {FORMER_CERTIFICATE}");
             }
@@ -294,7 +294,7 @@ impl NodeCertificates {
     }
 
     /// Copies the node's own certificate and key, of which the operator may have no other copy.
-    fn set_own_aside(&self) -> Result<(), HttpsCertificateError> {
+    fn back_up_own(&self) -> Result<(), HttpsCertificateError> {
         // Without it, an earlier attempt has failed later on, and the key may be the new one.
         let Some(certificate) = read(self.folder.join(CERTIFICATE))? else {
             return Ok(());

@@ -220,11 +220,11 @@ impl HttpsKeeper {
                     Err(failure) => tracing::debug!(error = %failure.message, "cannot change the CA of the HTTPS API"),
                 }
             }
-            let is_awaited = index == 0 && started.elapsed() < limits::HTTPS_FIRST_AWAITED && self.is_needed();
+            let is_awaited = index == 0 && started.elapsed() < limits::HTTPS_FIRST_CA_TIMEOUT && self.is_needed();
             sleep(if is_awaited {
-                limits::HTTPS_FIRST_LOOK
+                limits::HTTPS_FIRST_CA_POLL
             } else {
-                limits::HTTPS_LOOK
+                limits::HTTPS_POLL
             })
             .await;
         }
@@ -298,14 +298,14 @@ impl HttpsKeeper {
             let period = started.elapsed().as_secs() / limits::HTTPS_REFRESH.as_secs();
             let now = Some((self.local_index(), period));
             let is_awaited =
-                certificates.issued().authority.is_none() && started.elapsed() < limits::HTTPS_FIRST_AWAITED;
+                certificates.issued().authority.is_none() && started.elapsed() < limits::HTTPS_FIRST_CA_TIMEOUT;
             if (done != now || is_awaited) && self.refresh().await {
                 done = now;
             }
             sleep(if is_awaited {
-                limits::HTTPS_FIRST_LOOK
+                limits::HTTPS_FIRST_CA_POLL
             } else {
-                limits::HTTPS_LOOK
+                limits::HTTPS_POLL
             })
             .await;
         }
@@ -324,7 +324,7 @@ impl HttpsKeeper {
                 }
                 read = Instant::now();
             }
-            sleep(limits::HTTPS_LOOK).await;
+            sleep(limits::HTTPS_POLL).await;
             let before = std::mem::replace(&mut announced, self.address.get().ip());
             is_due = before != announced || read.elapsed() >= limits::HTTPS_REFRESH;
         }
@@ -368,7 +368,7 @@ impl HttpsKeeper {
 
     /// Replaces the CA, and has all members replace their own certificates.
     pub(super) async fn rotate(&self) -> Result<(), HttpsRequestFailure> {
-        let limit = limits::HTTPS_AUTHORITY_WAIT_MAX;
+        let limit = limits::HTTPS_CA_WAIT_MAX;
         let asked = self.ask(self.consensus.leader(), HttpsPeerRequest::Rotate, limit);
         asked.await?;
         drop(timeout(limit, Box::pin(self.refresh())).await);

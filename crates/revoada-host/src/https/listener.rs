@@ -18,7 +18,7 @@ use super::names::CertificateNames;
 use super::{HttpsCertificateError, NodeCertificates};
 use crate::bind::bind;
 use crate::boot::BootError;
-use crate::kubernetes::KubernetesEntrance;
+use crate::kubernetes::KubernetesGateway;
 use crate::listen::{
     ConnectionCredentials, HANDSHAKE_MAX, ListenerCaller, ListenerOrigins, ServiceSlot, answer, http_server,
 };
@@ -68,7 +68,7 @@ impl HttpsListener {
         page: PageSlot,
         access: AccessControl,
         cluster: Digest,
-        kubernetes: KubernetesEntrance,
+        kubernetes: KubernetesGateway,
         stop: CancellationToken,
     ) {
         let mut connections = Connections::new(self.listener, limits::CONNECTIONS_MAX, stop.clone());

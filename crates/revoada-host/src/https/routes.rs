@@ -39,10 +39,10 @@ pub(crate) fn routes(keeper: Arc<HttpsKeeper>, admin: Arc<dyn ClusterAdmin>) -> 
 }
 
 async fn login(State(node): State<HttpsRouteState>, Extension(caller): Extension<AuthenticatedCaller>) -> Response {
-    let deadline = Instant::now() + limits::HTTPS_AUTHORITY_WAIT_MAX;
+    let deadline = Instant::now() + limits::HTTPS_CA_WAIT_MAX;
     let authority = loop {
         match node.keeper.newest().await {
-            None if node.keeper.is_needed() && Instant::now() < deadline => sleep(limits::HTTPS_FIRST_LOOK).await,
+            None if node.keeper.is_needed() && Instant::now() < deadline => sleep(limits::HTTPS_FIRST_CA_POLL).await,
             found => break found,
         }
     };

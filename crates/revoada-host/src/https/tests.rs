@@ -105,7 +105,7 @@ fn clients_of_the_last_former_cas_verify_the_present_certificate() {
     let dir = tempfile::tempdir().unwrap();
     let node = open(dir.path()).unwrap();
     let mut records = vec![changed(None, HttpsAuthorityChange::Create, &[1])];
-    for _ in 0..=limits::HTTPS_FORMER_AUTHORITIES_MAX {
+    for _ in 0..=limits::HTTPS_FORMER_CAS_MAX {
         records.push(changed(records.last(), HttpsAuthorityChange::Exposed, &[1]));
         node.adopt(records.last().unwrap(), &key(1), NOW_MS).unwrap();
     }

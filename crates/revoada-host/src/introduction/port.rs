@@ -346,8 +346,8 @@ enum PeerPortClient {
 
 impl PeerPortListener {
     async fn accept_connections(self, mut listener: TcpListener) {
-        let patience = Duration::from_millis(limits::HANDSHAKE_MS_CONTENDED);
-        let mut places = HandshakePlaces::new(limits::HANDSHAKES_MAX, patience);
+        let timeout = Duration::from_millis(limits::HANDSHAKE_MS_CONTENDED);
+        let mut places = HandshakePlaces::new(limits::HANDSHAKES_MAX, timeout);
         let mut tasks = tokio::task::JoinSet::new();
         loop {
             while tasks.try_join_next().is_some() {}

@@ -10,7 +10,7 @@ use revoada_node::untrusted::UntrustedNode;
 use revoada_store::versions::ResourceVersions;
 use tokio_util::sync::CancellationToken;
 
-use super::{JobsSurroundings, MirroredRegistries};
+use super::{JobsDependencies, MirroredRegistries};
 use crate::boot::BootError;
 use crate::config::NodeConfig;
 
@@ -18,7 +18,7 @@ use crate::config::NodeConfig;
 pub(crate) enum NoJobs {}
 
 impl NoJobs {
-    pub async fn start(_: JobsSurroundings<'_>) -> Result<Option<Self>, BootError> {
+    pub async fn start(_: JobsDependencies<'_>) -> Result<Option<Self>, BootError> {
         Ok(None)
     }
 

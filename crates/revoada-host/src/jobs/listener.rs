@@ -28,12 +28,12 @@ use crate::options::NodeOptions;
 
 /// The addresses at which a node serves Nomad's API.
 pub(super) struct NomadListeners {
-    own: Option<(TcpListener, NomadEntrance)>,
-    shared: Option<NomadEntrance>,
+    own: Option<(TcpListener, NomadGateway)>,
+    shared: Option<NomadGateway>,
 }
 
 #[derive(Clone)]
-struct NomadEntrance {
+struct NomadGateway {
     address: SocketAddr,
     acceptor: Option<TlsAcceptor>,
     origins: ListenerOrigins,
@@ -46,7 +46,7 @@ impl NomadListeners {
         access: AccessControl,
         certificates: Option<Arc<NodeCertificates>>,
     ) -> Result<Self, BootError> {
-        let entrance = |address: SocketAddr| {
+        let gateway = |address: SocketAddr| {
             let (origins, access) = (options.listener_origins(), access.clone());
             let (acceptor, origins) = match &certificates {
                 _ if address.ip().is_loopback() => (None, origins.on(address, None)),
@@ -65,7 +65,7 @@ impl NomadListeners {
                     return Err(BootError::Certificate { what });
                 }
             };
-            Ok(NomadEntrance {
+            Ok(NomadGateway {
                 address,
                 acceptor,
                 origins,
@@ -75,27 +75,27 @@ impl NomadListeners {
         let config = options.config.jobs.clone().unwrap_or_default();
         let mut own = None;
         if let Some(address) = config.listen {
-            let (entrance, hint) = (entrance(address)?, "");
+            let (gateway, hint) = (gateway(address)?, "");
             let listener = bind(address).await;
             own = Some((
                 listener.map_err(|source| BootError::Listen { address, hint, source })?,
-                entrance,
+                gateway,
             ));
         }
-        let shared = config.shared_address().map(entrance).transpose()?;
+        let shared = config.shared_address().map(gateway).transpose()?;
         Ok(Self { own, shared })
     }
 
     pub async fn serve(self, service: &JobsService, stop: CancellationToken) {
         let has_own = self.own.is_some();
         let own = async {
-            if let Some((listener, entrance)) = self.own {
-                entrance.serve(listener, service, &stop).await;
+            if let Some((listener, gateway)) = self.own {
+                gateway.serve(listener, service, &stop).await;
             }
         };
         let shared = async {
-            let Some(entrance) = self.shared else { return };
-            let address = entrance.address;
+            let Some(gateway) = self.shared else { return };
+            let address = gateway.address;
             let waits = |error: &std::io::Error| {
                 if !has_own {
                     tracing::warn!(%error, "this node will serve Nomad's API on {address} once the address is free; \
@@ -105,25 +105,25 @@ impl NomadListeners {
                 }
             };
             if let Some(listener) = stop.run_until_cancelled(take_over(address, waits)).await {
-                entrance.serve(listener, service, &stop).await;
+                gateway.serve(listener, service, &stop).await;
             }
         };
         futures::join!(own, shared);
     }
 }
 
-impl NomadEntrance {
+impl NomadGateway {
     async fn serve(self, listener: TcpListener, service: &JobsService, stop: &CancellationToken) {
-        let entrance = Arc::new(self);
+        let gateway = Arc::new(self);
         let mut connections = Connections::new(listener, limits::CONNECTIONS_MAX, stop.clone());
         while let Some(PlacedConnection { accepted, place }) = connections.next().await {
             let (stream, client) = accepted;
             drop(stream.set_nodelay(true));
-            let (entrance, service, stop) = (entrance.clone(), service.clone(), stop.clone());
-            let (acceptor, address): (_, Arc<str>) = (entrance.acceptor.clone(), client.to_string().into());
+            let (gateway, service, stop) = (gateway.clone(), service.clone(), stop.clone());
+            let (acceptor, address): (_, Arc<str>) = (gateway.acceptor.clone(), client.to_string().into());
             let answer = move |request: Request<_>| {
-                let (entrance, service, address) = (entrance.clone(), service.clone(), address.clone());
-                async move { entrance.answer(&service, address, request.map(Body::new)).await }
+                let (gateway, service, address) = (gateway.clone(), service.clone(), address.clone());
+                async move { gateway.answer(&service, address, request.map(Body::new)).await }
             };
             task::spawn(async move {
                 let Some(acceptor) = acceptor else {

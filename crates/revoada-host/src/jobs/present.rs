@@ -22,7 +22,7 @@ use revoada_store::access::AuthenticatedCaller;
 use revoada_store::versions::ResourceVersions;
 use tokio_util::sync::CancellationToken;
 
-use super::JobsSurroundings;
+use super::JobsDependencies;
 use super::listener::NomadListeners;
 use super::roster::MemberRoster;
 use crate::boot::BootError;
@@ -50,7 +50,7 @@ pub(crate) struct AgentPlace<'a> {
 
 impl NodeJobs {
     /// Starts the jobs of a trusted node; none unless its cluster declares the Nomad API.
-    pub async fn start(node: JobsSurroundings<'_>) -> Result<Option<Self>, BootError> {
+    pub async fn start(node: JobsDependencies<'_>) -> Result<Option<Self>, BootError> {
         let declaration = node.cluster_file.declaration();
         let (FaceSpec::Nomad { region }, None) = (&declaration.face().spec, &node.options.store) else {
             return Ok(None);

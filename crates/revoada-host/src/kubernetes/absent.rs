@@ -13,7 +13,7 @@ use revoada_node::member::ClusterMember;
 use revoada_store::Quota;
 use tokio::task::JoinError;
 
-use super::KubernetesSurroundings;
+use super::KubernetesDependencies;
 use crate::boot::BootError;
 use crate::config::NodeConfig;
 
@@ -51,7 +51,7 @@ pub(crate) fn features(_: &ClusterMember, _: &Arc<Fencing>, _: &Arc<OnceLock<Rou
     Arc::default()
 }
 
-pub(crate) fn start(settings: NoKubernetes, _: KubernetesSurroundings<'_>) -> NoKubernetes {
+pub(crate) fn start(settings: NoKubernetes, _: KubernetesDependencies<'_>) -> NoKubernetes {
     match settings.0 {}
 }
 

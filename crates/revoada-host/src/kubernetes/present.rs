@@ -13,7 +13,7 @@ use revoada_node::features::NodeFeatures;
 use revoada_node::fencing::{Fencing, FencingFeature};
 use revoada_node::member::ClusterMember;
 
-use super::KubernetesSurroundings;
+use super::KubernetesDependencies;
 use crate::boot::BootError;
 use crate::config::NodeConfig;
 use crate::listen;
@@ -68,7 +68,7 @@ pub(crate) fn features(
 }
 
 /// Starts Kubernetes on this node.
-pub(crate) fn start(settings: KubernetesSettings, node: KubernetesSurroundings<'_>) -> Kubernetes {
+pub(crate) fn start(settings: KubernetesSettings, node: KubernetesDependencies<'_>) -> Kubernetes {
     let etcd = node.etcd;
     let started = Kubernetes::start(
         settings,
@@ -91,7 +91,7 @@ pub(crate) fn start(settings: KubernetesSettings, node: KubernetesSurroundings<'
         },
     );
     // Nobody else sets it.
-    drop(node.entrance.0.set(started.user_proxy.clone()));
+    drop(node.gateway.0.set(started.user_proxy.clone()));
     started
 }
 

@@ -125,7 +125,7 @@ async fn serve_any(
     let server = server();
     let connection = server.serve_connection_with_upgrades(TokioIo::new(stream), service);
     let mut connection = std::pin::pin!(connection);
-    let goodbye = Duration::from_millis(limits::GOODBYE_MS_MAX);
+    let goodbye = Duration::from_millis(limits::CONNECTION_CLOSE_MS_MAX);
     tokio::select! {
         result = connection.as_mut() => {
             if let Err(error) = result {

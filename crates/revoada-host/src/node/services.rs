@@ -21,7 +21,7 @@ use revoada_net::task::{self, SpawnBoxed};
 use revoada_node::directory::StoredDirectory;
 use revoada_node::hooks::{BackupReports, RoomCheck, StopReason, SupervisedComponents};
 use revoada_node::member::{
-    ClusterMember, MemberOptions, MemberSurroundings, OpenedMember, ResourceUsage, WorkingMember, judgement,
+    ClusterMember, MemberDependencies, MemberOptions, OpenedMember, ResourceUsage, WorkingMember, judgement,
 };
 use revoada_node::tasks::panicked;
 use revoada_node::{VERSION, generation};
@@ -43,19 +43,19 @@ use crate::addresses::{self, ConfiguredAddresses};
 use crate::backup;
 use crate::boot::BootError;
 use crate::config::{EtcdApiConfig, EtcdBounds};
-use crate::content::{ContentHealth, ContentSurroundings, NodeContent};
+use crate::content::{ContentDependencies, ContentHealth, NodeContent};
 use crate::faces::{ApiContext, EtcdApiContext, NodeApis};
 use crate::group::{ByName, GroupCounters, NodeRaftGroup};
 use crate::https::{self, HttpsKeeper, HttpsListener};
 use crate::introduction::port::AdmittingMember;
-use crate::jobs::{JobsSurroundings, NodeJobs};
-use crate::kubernetes::{self, Kubernetes, KubernetesSettings, KubernetesSurroundings};
+use crate::jobs::{JobsDependencies, NodeJobs};
+use crate::kubernetes::{self, Kubernetes, KubernetesDependencies, KubernetesSettings};
 use crate::listen::{self, ControlSocket, EtcdListener, ServiceSlot};
 use crate::login_secret;
 use crate::options::NodeOptions;
 use crate::page::{PageContext, PageSlot};
 use crate::process_metrics;
-use crate::rollout::{NodeRollout, RolloutSurroundings};
+use crate::rollout::{NodeRollout, RolloutDependencies};
 use crate::roster::{self, EtcdMemberSettings};
 use crate::served::unserved;
 use crate::{access, versions};
@@ -282,7 +282,7 @@ impl NodeServices {
         let config = &options.config;
         start_log::starts(config, &cluster_file);
         // With the addresses that it remembers, it may know better than with its seeds alone.
-        addresses::look(&addresses, &member);
+        addresses::announce_if_changed(&addresses, &member);
 
         let is_planned = *reason == NodeStartReason::Redeclared || super::is_planned_start();
         let site = config.site(cluster_file.initial_members().get(&me));
@@ -360,7 +360,7 @@ impl NodeServices {
             stop_request,
             facts: own_facts,
             roster,
-        } = member.work(MemberSurroundings {
+        } = member.work(MemberDependencies {
             view: gossip.view(),
             facts,
             announcer: gossip.clone(),
@@ -379,7 +379,7 @@ impl NodeServices {
         let audit = AuditTrail::new(audit, &access);
         let store = access.in_snapshots_of(store);
         let mut versions = versions::of(options, &cluster_file, &access, keyspace.clone(), plain.clone());
-        let content = NodeContent::start(ContentSurroundings {
+        let content = NodeContent::start(ContentDependencies {
             options,
             cluster_file: &cluster_file,
             member: &member,
@@ -395,7 +395,7 @@ impl NodeServices {
             routes = routes.merge(content.routes());
             content_health.observe(content);
         }
-        let mut jobs = NodeJobs::start(JobsSurroundings {
+        let mut jobs = NodeJobs::start(JobsDependencies {
             options,
             cluster_file: &cluster_file,
             member: &member,
@@ -418,7 +418,7 @@ impl NodeServices {
             }
         }
         let may_finish_upgrade = rollout.finish_check();
-        let rollout = rollout.start(RolloutSurroundings {
+        let rollout = rollout.start(RolloutDependencies {
             options,
             member: &member,
             admin: admin.clone(),
@@ -452,14 +452,14 @@ impl NodeServices {
             tasks.spawn_boxed(content.run(listeners.clone()));
         }
         let page = PageSlot::default();
-        let entrance = kubernetes::KubernetesEntrance::default();
+        let gateway = kubernetes::KubernetesGateway::default();
         if let Some(https) = https {
             tasks.spawn_boxed(https.serve(
                 slot.clone(),
                 page.clone(),
                 access.clone(),
                 cluster_file.digest(),
-                entrance.clone(),
+                gateway.clone(),
                 listeners.clone(),
             ));
         }
@@ -498,7 +498,7 @@ impl NodeServices {
                 tasks.spawn_boxed(listener.serve(served.clone(), clients.clone(), listeners.clone()));
             }
             if let Some(settings) = kubernetes {
-                let surroundings = KubernetesSurroundings {
+                let dependencies = KubernetesDependencies {
                     member: &member,
                     cluster_file: cluster_file.clone(),
                     view: gossip.view(),
@@ -509,9 +509,9 @@ impl NodeServices {
                     passed_on,
                     access: access.clone(),
                     audit,
-                    entrance,
+                    gateway,
                 };
-                let started = kubernetes::start(settings, surroundings);
+                let started = kubernetes::start(settings, dependencies);
                 routes = routes.merge(kubernetes::routes(&started));
                 its_kubernetes = Some(started);
             }

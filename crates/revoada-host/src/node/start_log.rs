@@ -20,8 +20,8 @@ use crate::config::{EtcdApiConfig, NodeConfig};
 pub const START_LOG_TARGET: &str = "revoada::start";
 
 /// First and longest pause between two checks that the node takes part in its cluster.
-const START_LOOK: Duration = Duration::from_millis(250);
-const START_LOOKS_LAST: Duration = Duration::from_secs(4);
+const START_POLL_MIN: Duration = Duration::from_millis(250);
+const START_POLL_MAX: Duration = Duration::from_secs(4);
 
 /// Logs the identity and the addresses of a node that starts, and what it does not do of its declaration.
 pub(super) fn starts(config: &NodeConfig, cluster_file: &ClusterFile) {
@@ -95,7 +95,7 @@ pub(super) fn starts_untrusted(config: &NodeConfig) {
 
 /// Waits until the node takes part in its cluster, and logs who leads, its role, and that it is ready.
 pub(super) async fn joins(name: String, admin: Arc<dyn ClusterAdmin>) {
-    let mut pause = Backoff::new(START_LOOK, START_LOOKS_LAST);
+    let mut pause = Backoff::new(START_POLL_MIN, START_POLL_MAX);
     let (leader, me) = loop {
         if let Ok(status) = admin.status().await
             && status.cluster.state == QuorumState::Formed

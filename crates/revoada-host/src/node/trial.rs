@@ -25,12 +25,12 @@ use crate::backends::{BackendPlace, Backends};
 use crate::boot::BootError;
 use crate::options::NodeOptions;
 
-/// Interval at which the components are looked at.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// Number of looks at which a component may have failed. Some need a few attempts.
+/// Interval at which the components are checked.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Number of checks at which a component may have failed. Some need a few attempts.
 const FAILURES_MAX: u32 = 15;
-/// Number of looks until all components have to be ready.
-const LOOKS_MAX: u32 = 180;
+/// Number of checks until all components have to be ready.
+const POLLS_MAX: u32 = 180;
 /// Time limit for a backend to answer with new credentials: half of the time for which the leader awaits the restart.
 const ACCESS_WAIT_MAX: Duration = Duration::from_millis(RESTART_MS_MAX / 2);
 const ACCESS_PAUSE: Duration = Duration::from_millis(100);
@@ -178,7 +178,7 @@ pub(super) async fn try_out(directory: Arc<StoredDirectory>, programs: Supervise
     let mut looks = 0;
     while directory.is_trying() {
         let waits_for = waits_for(&programs.lock(), &ready);
-        let is_over = failures >= FAILURES_MAX || looks >= LOOKS_MAX;
+        let is_over = failures >= FAILURES_MAX || looks >= POLLS_MAX;
         let noted = match waits_for {
             Some(ComponentWait::UntilReady(seen)) if is_over => {
                 let why = format!("{} is {}: {}", seen.name, seen.state, seen.detail);
@@ -190,15 +190,15 @@ pub(super) async fn try_out(directory: Arc<StoredDirectory>, programs: Supervise
                 task::spawn_blocking(move || directory.refuse(why)).await
             }
             // A node whose role has changed does not start it again.
-            Some(ComponentWait::UntilStarted) if looks < LOOKS_MAX => {
+            Some(ComponentWait::UntilStarted) if looks < POLLS_MAX => {
                 looks += 1;
-                tokio::time::sleep(LOOK_EVERY).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
                 continue;
             }
             Some(ComponentWait::UntilReady(seen)) => {
                 failures += u32::from(seen.state == ProgramState::Failing);
                 looks += 1;
-                tokio::time::sleep(LOOK_EVERY).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
                 continue;
             }
             Some(ComponentWait::UntilStarted) | None => {
@@ -212,7 +212,7 @@ pub(super) async fn try_out(directory: Arc<StoredDirectory>, programs: Supervise
             Ok(Err(error)) => tracing::warn!(%error, "cannot store whether this node works with the declaration"),
             Err(error) => tracing::warn!(%error, "the task that stores the declaration has failed"),
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     std::future::pending().await
 }

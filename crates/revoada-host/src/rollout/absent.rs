@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::Router;
 use revoada_node::features::NodeFeatures;
 
-use super::{RolloutSurroundings, StartedRollout};
+use super::{RolloutDependencies, StartedRollout};
 use crate::faces::UpgradeFinishCheck;
 
 /// Takes part in no rollout.
@@ -21,7 +21,7 @@ impl NoRollout {
         Arc::new(|| Box::pin(async { Ok(()) }))
     }
 
-    pub fn start(&self, _: RolloutSurroundings<'_>) -> StartedRollout {
+    pub fn start(&self, _: RolloutDependencies<'_>) -> StartedRollout {
         StartedRollout {
             routes: Router::new(),
             task: Box::pin(async {}),

@@ -92,7 +92,7 @@ impl RolloutFollower {
             match follower.source.report(report).await {
                 Ok(order) => {
                     backoff = Backoff::new(REPORT_PAUSE_MIN, REPORT_PAUSE_MAX);
-                    follower.obey(order).await;
+                    follower.execute_order(order).await;
                 }
                 Err(error) => {
                     tracing::debug!(%error, "cannot report rollout status to the leader");
@@ -153,7 +153,7 @@ impl RolloutFollower {
         Some(RolloutReport::new(choice.rollout, state))
     }
 
-    async fn obey(&mut self, RolloutOrder { step, pause_ms }: RolloutOrder) {
+    async fn execute_order(&mut self, RolloutOrder { step, pause_ms }: RolloutOrder) {
         let pause = Duration::from_millis(pause_ms).clamp(REPORT_PAUSE_MIN, REPORT_PAUSE_MAX);
         let has_rested = std::mem::take(&mut self.has_rested);
         let taken = match step {

@@ -25,7 +25,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::limits::{
-    REPORT_PAUSE_MAX, REPORT_PAUSE_MIN, REPORT_PAUSE_PER_NODE, SIGNATURE_BYTES_MAX, TERM_LOOK_EVERY, TRIAL_MAX,
+    REPORT_PAUSE_MAX, REPORT_PAUSE_MIN, REPORT_PAUSE_PER_NODE, SIGNATURE_BYTES_MAX, TERM_POLL_INTERVAL, TRIAL_MAX,
     TRIAL_MIN, WAKE_WAIT_MAX, WAKES_AT_ONCE,
 };
 use super::model::{
@@ -101,7 +101,7 @@ impl RolloutLeader {
     pub async fn run(&self) {
         let mut decided_term = 0;
         loop {
-            let is_due = timeout(TERM_LOOK_EVERY, self.due.notified()).await.is_ok();
+            let is_due = timeout(TERM_POLL_INTERVAL, self.due.notified()).await.is_ok();
             while self.leads() && (is_due || self.consensus.term() != decided_term) {
                 let term = self.consensus.term();
                 let decided = self.decide().await;
@@ -247,7 +247,7 @@ impl RolloutLeader {
         let idle: Vec<NodeId> = cluster.nodes.iter().filter(is_idle).map(|node| node.id).collect();
         let is_any = !idle.is_empty();
         let wakes = futures::stream::iter(idle).for_each_concurrent(WAKES_AT_ONCE, |node| self.wake(node));
-        // The next look wakes the rest.
+        // The next check wakes the rest.
         drop(timeout(self.consensus.allow_for_distance(WAKE_WAIT_MAX, 1), wakes).await);
         is_any
     }

@@ -46,7 +46,7 @@ impl ProgramPreparation {
     /// Returns the version of the program, or the reason why this node does not take it.
     pub async fn run(&self) -> Result<String, String> {
         let failed = |action: &str, error: io::Error| format!("cannot {action}: {}", ErrorChain(&error));
-        let fetched = self.fetch_patiently().await;
+        let fetched = self.fetch_with_retries().await;
         let file = fetched.map_err(|error| failed("fetch the program", error))?;
         let keys = self.source.release_keys().await;
         let signature = self.release.signature.clone();
@@ -70,7 +70,7 @@ impl ProgramPreparation {
         stored.map_err(|error| failed("write into the node's folder", error))
     }
 
-    async fn fetch_patiently(&self) -> io::Result<DurableFile> {
+    async fn fetch_with_retries(&self) -> io::Result<DurableFile> {
         let mut backoff = Backoff::new(Duration::from_secs(1), REPORT_PAUSE_MAX);
         for _ in 1..FETCH_ATTEMPTS {
             match self.fetch(self.release.program).await {
@@ -122,7 +122,7 @@ pub(super) async fn probe(program: &Path, config: &Path) -> io::Result<ProgramDe
     let (stdout, stderr) = (beginning(child.stdout.take()), beginning(child.stderr.take()));
     let (stdout, stderr, status) = tokio::try_join!(stdout, stderr, child.wait())?;
     if !status.success() {
-        let why = match complaint(&stderr).as_str() {
+        let why = match error_line(&stderr).as_str() {
             "" => format!("`revoada node --check` failed with {status}"),
             text => format!("`revoada node --check` failed with {status}: {text}"),
         };
@@ -140,7 +140,7 @@ async fn beginning(output: Option<impl AsyncRead + Unpin>) -> io::Result<Vec<u8>
 }
 
 /// Returns a program's error output on one line, in words if it is an error of revoada in JSON.
-fn complaint(stderr: &[u8]) -> String {
+fn error_line(stderr: &[u8]) -> String {
     let json: serde_json::Value = serde_json::from_slice(stderr).unwrap_or_default();
     let causes = json["error"]["causes"].as_array().into_iter().flatten();
     let parts = [&json["error"]["message"]].into_iter().chain(causes);
@@ -267,7 +267,7 @@ mod tests {
     #[test]
     fn the_error_of_a_program_is_quoted_in_words() {
         let json = br#"{"error":{"kind":"invalid","message":"no","causes":["unknown field"]}}"#;
-        assert_eq!(complaint(json), "no: unknown field");
-        assert_eq!(complaint(b"not\nfound\n"), "not found");
+        assert_eq!(error_line(json), "no: unknown field");
+        assert_eq!(error_line(b"not\nfound\n"), "not found");
     }
 }

@@ -32,7 +32,7 @@ use super::follower::{EMBEDDED, RolloutFollower, RolloutSource};
 use super::leader::RolloutLeader;
 use super::limits::{REPORT_PAUSE_MAX, REQUEST_WAIT_MAX, TRUSTED_REST_PAUSES};
 use super::model::{RolloutAnswer, RolloutCall, RolloutNodeState, RolloutOrder, RolloutReport, RolloutStep};
-use super::{RolloutSurroundings, StartedRollout};
+use super::{RolloutDependencies, StartedRollout};
 use crate::faces::UpgradeFinishCheck;
 use crate::listen::error_response;
 
@@ -51,7 +51,7 @@ impl NodeRollout {
     }
 
     /// Returns the routes and the task. A node without content only reports that it takes part in no rollout.
-    pub fn start(&self, node: RolloutSurroundings<'_>) -> StartedRollout {
+    pub fn start(&self, node: RolloutDependencies<'_>) -> StartedRollout {
         let service = node.content.map(|content| {
             Arc::new(RolloutService {
                 leader: RolloutLeader::new(

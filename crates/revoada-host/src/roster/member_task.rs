@@ -68,7 +68,7 @@ async fn follow<R: Runtime>(word: &MemberPublication, me: NodeId, consensus: &Co
                 Err(error) => tracing::warn!(%error, "the task that stores the member list has failed"),
             }
         }
-        R::sleep(Duration::from_millis(limits::ROSTER_LOOK_MS)).await;
+        R::sleep(Duration::from_millis(limits::ROSTER_POLL_MS)).await;
     }
 }
 

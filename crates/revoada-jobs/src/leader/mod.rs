@@ -45,8 +45,8 @@ use self::term::TermState;
 use self::untrusted::UntrustedShares;
 use self::upkeep::LeaderUpkeep;
 use crate::limits::{
-    COMMANDS_PER_COMMIT_MAX, COMMANDS_WAITING_MAX, COMMIT_BYTES_MAX, COMMIT_PAUSE, LEADER_LOOK, LIVENESS_LOOK,
-    SILENCE_MIN,
+    COMMANDS_PER_COMMIT_MAX, COMMANDS_WAITING_MAX, COMMIT_BYTES_MAX, COMMIT_PAUSE, LEADER_POLL_INTERVAL,
+    LIVENESS_POLL_INTERVAL, SILENCE_MIN,
 };
 use crate::links::WorkLinks;
 use crate::roster::WorkRoster;
@@ -116,7 +116,7 @@ pub(crate) async fn lead(
     roster: &Arc<dyn WorkRoster>,
     published: &watch::Sender<Option<Arc<LeadingTerm>>>,
 ) {
-    let (mut pauses, mut waited_for) = (Backoff::new(LEADER_LOOK, 10 * SILENCE_MIN), None);
+    let (mut pauses, mut waited_for) = (Backoff::new(LEADER_POLL_INTERVAL, 10 * SILENCE_MIN), None);
     loop {
         let changes = settings.consensus.changes();
         let Some(raft_term) = settings.leads_in() else {
@@ -124,7 +124,7 @@ pub(crate) async fn lead(
             // A channel that has closed would never wait.
             tokio::join!(
                 tokio::time::timeout(SILENCE_MIN, changes),
-                tokio::time::sleep(LEADER_LOOK)
+                tokio::time::sleep(LEADER_POLL_INTERVAL)
             )
             .0
             .ok();
@@ -243,7 +243,9 @@ impl TermLoop {
             let until_due = self
                 .due_ns
                 .map(|due_ns| due_ns.saturating_sub(self.term.settings.now_ns()));
-            let pause = until_due.map_or(LIVENESS_LOOK, |pause| LIVENESS_LOOK.min(Duration::from_nanos(pause)));
+            let pause = until_due.map_or(LIVENESS_POLL_INTERVAL, |pause| {
+                LIVENESS_POLL_INTERVAL.min(Duration::from_nanos(pause))
+            });
             tokio::select! {
                 _ = self.commands.recv_many(&mut batch, COMMANDS_PER_COMMIT_MAX) => {}
                 () = self.upkeep.probed() => {}

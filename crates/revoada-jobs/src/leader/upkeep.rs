@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use super::agents::secrets_of;
 use super::liveness::{MachineAnswer, probe, verdict};
 use super::term::TermState;
-use crate::limits::{CLUSTER_LOOK, LIVENESS_LOOK};
+use crate::limits::{CLUSTER_POLL_INTERVAL, LIVENESS_POLL_INTERVAL};
 
 /// The result of a probe.
 struct FinishedProbe {
@@ -34,8 +34,8 @@ pub struct LeaderUpkeep {
     launches: BTreeMap<NamespacedName, u64>,
     /// The key of the resource of each job that runs one.
     resources: BTreeMap<NamespacedName, bytes::Bytes>,
-    looked_at_nodes: Instant,
-    looked_at_cluster: Instant,
+    nodes_checked: Instant,
+    cluster_checked: Instant,
 }
 
 fn key_of_resource(resource: &JobResource) -> bytes::Bytes {
@@ -62,8 +62,8 @@ impl LeaderUpkeep {
             probed: BTreeMap::new(),
             launches: BTreeMap::new(),
             resources: BTreeMap::new(),
-            looked_at_nodes: term.began,
-            looked_at_cluster: term.began,
+            nodes_checked: term.began,
+            cluster_checked: term.began,
             term,
         };
         upkeep.follow(&WorkState::default(), state);
@@ -112,13 +112,13 @@ impl LeaderUpkeep {
     pub fn commands(&mut self, state: &WorkState, now_ns: u64) -> Vec<WorkCommand> {
         let mut commands = Vec::new();
         self.judge(state, &mut commands);
-        if self.looked_at_nodes.elapsed() >= LIVENESS_LOOK {
-            self.looked_at_nodes = Instant::now();
-            self.look_at_nodes(state, &mut commands);
+        if self.nodes_checked.elapsed() >= LIVENESS_POLL_INTERVAL {
+            self.nodes_checked = Instant::now();
+            self.check_liveness(state, &mut commands);
             self.launch(state, now_ns, &mut commands);
         }
-        if self.looked_at_cluster.elapsed() >= CLUSTER_LOOK {
-            self.looked_at_cluster = Instant::now();
+        if self.cluster_checked.elapsed() >= CLUSTER_POLL_INTERVAL {
+            self.cluster_checked = Instant::now();
             self.follow_members(state, &mut commands);
             self.follow_resources(&mut commands);
         }
@@ -145,7 +145,7 @@ impl LeaderUpkeep {
         }
     }
 
-    fn look_at_nodes(&mut self, state: &WorkState, commands: &mut Vec<WorkCommand>) {
+    fn check_liveness(&mut self, state: &WorkState, commands: &mut Vec<WorkCommand>) {
         let timing = self.term.heartbeats();
         for node in state.all::<WorkNode>() {
             let (id, silent) = (node.id, self.term.silence_of(node.id));

@@ -28,7 +28,7 @@ use crate::proxy::{self, ApiServerAddresses, KubernetesUserProxy};
 const RECORD_BYTES_MAX: usize = (1 << 14) + 5;
 /// The fatal TLS alert `access_denied` (RFC 8446 §6), which clients print and do not retry.
 const ACCESS_DENIED: [u8; 7] = [21, 3, 3, 0, 2, 2, 49];
-/// Pause before another look at a `ClientHello` of which only a part has arrived.
+/// Pause before another check of a `ClientHello` of which only a part has arrived.
 const AGAIN: Duration = Duration::from_millis(5);
 
 /// Makes the proxy of a node.

@@ -161,7 +161,7 @@ impl<R: Runtime, S: Stream<Item = AppendEntriesRequest<R>> + Unpin> AppendStream
 
     /// Returns the longest time to wait for the next answer. It grows with the bytes in flight, which take time on a
     /// slow line or disk. Sending them again before they can have arrived would never end, and would fill the link.
-    fn patience(&self) -> Duration {
+    fn response_timeout(&self) -> Duration {
         let bytes = self.append.in_flight.bytes as u64;
         self.append.silence_max + Duration::from_millis(bytes * 1000 / limits::APPEND_BYTES_PER_SECOND_MIN)
     }
@@ -174,9 +174,9 @@ impl<R: Runtime, S: Stream<Item = AppendEntriesRequest<R>> + Unpin> AppendStream
 
     /// Returns the next answer, or `None` once all requests are sent and answered.
     pub async fn next(&mut self) -> Option<Result<StreamAppendResult<R>, RpcError<R>>> {
-        let look_every = Duration::from_millis(limits::APPEND_LOOK_MS);
-        let mut patience = self.patience();
-        let silence = R::sleep(patience.min(look_every));
+        let poll_interval = Duration::from_millis(limits::APPEND_POLL_MS);
+        let mut timeout = self.response_timeout();
+        let silence = R::sleep(timeout.min(poll_interval));
         tokio::pin!(silence);
         while !self.over {
             if self.input_ended && self.append.in_flight.is_empty() {
@@ -207,9 +207,9 @@ impl<R: Runtime, S: Stream<Item = AppendEntriesRequest<R>> + Unpin> AppendStream
                     request
                 }
                 () = &mut silence, if !self.append.in_flight.is_empty() => {
-                    patience = patience.saturating_sub(look_every);
-                    if !patience.is_zero() && !self.has_moved() {
-                        silence.set(R::sleep(patience.min(look_every)));
+                    timeout = timeout.saturating_sub(poll_interval);
+                    if !timeout.is_zero() && !self.has_moved() {
+                        silence.set(R::sleep(timeout.min(poll_interval)));
                         continue;
                     }
                     if self.append.replicates {
@@ -231,8 +231,8 @@ impl<R: Runtime, S: Stream<Item = AppendEntriesRequest<R>> + Unpin> AppendStream
                 self.made_up = last;
                 return Some(Ok(Ok(last)));
             }
-            patience = self.patience();
-            silence.set(R::sleep(patience.min(look_every)));
+            timeout = self.response_timeout();
+            silence.set(R::sleep(timeout.min(poll_interval)));
         }
         None
     }

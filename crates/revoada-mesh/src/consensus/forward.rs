@@ -80,7 +80,7 @@ impl ForwardedAnswers {
     /// Waits for a limited time until all have been sent.
     pub async fn complete<R: Runtime>(&self) {
         self.0.close();
-        let limit = Duration::from_millis(limits::GOODBYE_MS_MAX);
+        let limit = Duration::from_millis(limits::CONNECTION_CLOSE_MS_MAX);
         drop(R::timeout(limit, self.0.wait()).await);
     }
 }
@@ -111,7 +111,7 @@ pub async fn serve<R: Runtime>(
         let _open = open;
         let goodbye = async {
             closed.cancelled().await;
-            let deadline = InstantOf::<R>::now() + Duration::from_millis(limits::GOODBYE_MS_MAX);
+            let deadline = InstantOf::<R>::now() + Duration::from_millis(limits::CONNECTION_CLOSE_MS_MAX);
             answered.close();
             let sent = async move {
                 answered.wait().await;

@@ -397,7 +397,7 @@ struct SeatListenerGuard(Arc<VoterSeats>);
 
 impl Drop for SeatListenerGuard {
     fn drop(&mut self) {
-        self.0.hush();
+        self.0.remove_listener();
     }
 }
 

@@ -138,7 +138,7 @@ impl<R: Runtime> PeerLinks<R> {
     /// Waits until `node` has another address than this one.
     pub async fn moved(&self, node: NodeId, address: SocketAddr) -> SocketAddr {
         loop {
-            R::sleep(Duration::from_millis(limits::MOVED_LOOK_MS)).await;
+            R::sleep(Duration::from_millis(limits::MOVED_POLL_MS)).await;
             if let Some(next) = self.book.address(&node).filter(|next| *next != address) {
                 return next;
             }

@@ -148,7 +148,7 @@ impl Proposer {
                 peers,
                 id,
                 leader_contact,
-                patience: Duration::from_millis(limits::WRITE_PATIENCE_MS),
+                timeout: Duration::from_millis(limits::WRITE_TIMEOUT_MS),
                 uptime,
                 shared,
             }),
@@ -247,7 +247,7 @@ struct BatchSender<R: Runtime> {
     peers: PeerLinks<R>,
     id: NodeId,
     leader_contact: SharedLeaderContact<R>,
-    patience: Duration,
+    timeout: Duration,
     uptime: Uptime<R>,
     shared: Arc<SharedAppliedState<R>>,
 }
@@ -283,7 +283,7 @@ impl<R: Runtime> BatchSender<R> {
         if bytes > bytes_max {
             return Err(ProposeError::TooLarge { bytes, bytes_max });
         }
-        let deadline = InstantOf::<R>::now() + self.patience;
+        let deadline = InstantOf::<R>::now() + self.timeout;
         let mut retry = LeaderBackoff::new(&self.raft);
         loop {
             retry.attempt();
@@ -299,7 +299,7 @@ impl<R: Runtime> BatchSender<R> {
                     let batch = self.uptime.stamped(&mut commands).unwrap_or_else(|| batch.clone());
                     // A leader without a quorum keeps the entries that it appended, and their outcome is unknown.
                     match R::timeout_at(
-                        deadline.max(InstantOf::<R>::now() + self.patience / 2) + transfer_time(bytes),
+                        deadline.max(InstantOf::<R>::now() + self.timeout / 2) + transfer_time(bytes),
                         append(&self.raft, batch),
                     )
                     .await

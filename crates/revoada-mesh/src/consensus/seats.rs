@@ -128,7 +128,7 @@ impl VoterSeats {
     }
 
     /// Removes the listener.
-    pub fn hush(&self) {
+    pub fn remove_listener(&self) {
         self.inner.lock().listener = None;
     }
 

@@ -65,7 +65,7 @@ pub(super) async fn run<R: Runtime>(
     me: NodeId,
     contact: SharedLeaderContact<R>,
     heartbeat: Duration,
-    patience: Duration,
+    timeout: Duration,
 ) {
     let mut metrics = raft.server_metrics();
     let mut beats = InstantOf::<R>::now();
@@ -81,8 +81,8 @@ pub(super) async fn run<R: Runtime>(
                 NextTimerEvent::Heartbeat
             } else if !votes {
                 NextTimerEvent::Never
-            } else if contact.term == Some(metrics.vote.leader_id().term) && now < contact.at + patience {
-                NextTimerEvent::Nothing(contact.at + patience)
+            } else if contact.term == Some(metrics.vote.leader_id().term) && now < contact.at + timeout {
+                NextTimerEvent::Nothing(contact.at + timeout)
             } else {
                 NextTimerEvent::<R>::Election
             }
@@ -99,7 +99,7 @@ pub(super) async fn run<R: Runtime>(
                 Some(beats)
             }
             NextTimerEvent::Nothing(until) => Some(until),
-            NextTimerEvent::Election => Some(now + patience),
+            NextTimerEvent::Election => Some(now + timeout),
             NextTimerEvent::Never => None,
         };
         let changed = match next {

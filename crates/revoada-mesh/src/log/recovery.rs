@@ -207,7 +207,7 @@ fn judge_header(
     if !is_last || (log.segments.is_empty() && number != 1) {
         return rot("the segment's header cannot be read");
     }
-    let behind = look_behind(&*segment.file, ChecksumSalt::of(identity, number), 0, log.sequence + 1)
+    let behind = scan_rest(&*segment.file, ChecksumSalt::of(identity, number), 0, log.sequence + 1)
         .map_err(|source| LogOpenError::of("read", &segment.path, source))?;
     match behind {
         TailInspection { was_durable: true, .. } => rot("the segment's header cannot be read, and records follow it"),
@@ -334,7 +334,7 @@ impl ReplayedLog {
     /// is one.
     fn judge_tail(&self, identity: u64) -> Result<Option<u64>, LogOpenError> {
         let segment = &self.segments[&self.active];
-        let behind = look_behind(
+        let behind = scan_rest(
             &*segment.file,
             ChecksumSalt::of(identity, self.active),
             self.tail,
@@ -380,7 +380,7 @@ struct TailInspection {
 }
 
 /// Looks for records at every aligned offset from `from` on. `sequence` is the number of the record expected at `from`.
-fn look_behind(file: &dyn OpenFile, salt: ChecksumSalt, from: u64, sequence: u64) -> io::Result<TailInspection> {
+fn scan_rest(file: &dyn OpenFile, salt: ChecksumSalt, from: u64, sequence: u64) -> io::Result<TailInspection> {
     let mut window = FileWindow::new(file)?;
     let mut start = from;
     if let Some(mark) = window

@@ -38,7 +38,7 @@ pub struct DetectorThresholds {
 impl DetectorThresholds {
     /// Returns the time after a node's start in which its view may still lack or suspect nodes that are alive.
     pub fn warm_up(&self) -> Duration {
-        (self.interval * WARM_UP_INTERVALS).clamp(Duration::from_millis(limits::UNHEARD_MS_MAX), WARM_UP_MAX)
+        (self.interval * WARM_UP_INTERVALS).clamp(Duration::from_millis(limits::FIRST_CONTACT_GRACE_MS), WARM_UP_MAX)
     }
 }
 
@@ -70,7 +70,7 @@ impl<I: Instant> FailureDetector<I> {
     /// Records the newest known heartbeat of `node`, which may be the same as before.
     ///
     /// Another generation is another process, so the samples of the one before are dropped.
-    pub fn saw(&mut self, node: NodeId, generation: u64, heartbeat: u64, now: I) {
+    pub fn record(&mut self, node: NodeId, generation: u64, heartbeat: u64, now: I) {
         let fresh = || HeartbeatHistory {
             generation,
             heartbeat,
@@ -148,7 +148,7 @@ mod tests {
         let mut now = Clock::now();
         for heartbeat in 1..=ticks {
             now += TICK;
-            detector.saw(node(), 1, heartbeat, now);
+            detector.record(node(), 1, heartbeat, now);
         }
         (detector, now)
     }
@@ -170,7 +170,7 @@ mod tests {
         let mut now = Clock::now();
         for heartbeat in 0..50 {
             now += Duration::from_millis(400);
-            detector.saw(node(), 1, heartbeat, now);
+            detector.record(node(), 1, heartbeat, now);
         }
         let judged = detector.judge(&node(), now + Duration::from_millis(1_000));
         assert_eq!(judged, MemberLiveness::Suspect);
@@ -180,9 +180,9 @@ mod tests {
     fn a_node_is_alive_only_after_two_heartbeats_of_the_same_process() {
         let (mut detector, last) = steady(1);
         assert_eq!(detector.judge(&node(), last), MemberLiveness::Suspect);
-        detector.saw(node(), 1, 2, last + TICK);
+        detector.record(node(), 1, 2, last + TICK);
         assert_eq!(detector.judge(&node(), last + TICK), MemberLiveness::Alive);
-        detector.saw(node(), 2, 1, last + 2 * TICK);
+        detector.record(node(), 2, 1, last + 2 * TICK);
         assert_eq!(detector.judge(&node(), last + 2 * TICK), MemberLiveness::Suspect);
     }
 
@@ -191,8 +191,8 @@ mod tests {
         let (mut detector, last) = steady(100);
         let back = last + Duration::from_secs(60);
         assert_eq!(detector.judge(&node(), back), MemberLiveness::Dead);
-        detector.saw(node(), 1, 101, back);
-        detector.saw(node(), 1, 102, back + TICK);
+        detector.record(node(), 1, 101, back);
+        detector.record(node(), 1, 102, back + TICK);
         assert_eq!(detector.judge(&node(), back + TICK), MemberLiveness::Alive);
     }
 }

@@ -268,7 +268,7 @@ async fn update_view(
                 if before.is_some_and(|peer| peer.generation > generation) {
                     continue;
                 }
-                detector.saw(id, generation, u64::from(state.heartbeat()), now);
+                detector.record(id, generation, u64::from(state.heartbeat()), now);
                 let membership = detector.judge(&id, now);
                 let since = match before {
                     Some(peer) if peer.membership == membership => peer.since,

@@ -6,8 +6,8 @@
 
 mod distance;
 mod hello;
+mod joiner;
 pub mod link;
-mod newcomer;
 mod refusals;
 #[cfg(test)]
 mod tests;
@@ -46,7 +46,7 @@ use refusals::NewestRefusals;
 pub use traffic::CountedFrames;
 pub use wire::TlsWire;
 
-pub use newcomer::{ChannelBinding, JoinHandler, MemberReply, NewcomerRequest};
+pub use joiner::{ChannelBinding, JoinHandler, JoinerRequest, MemberReply};
 
 pub use hello::{ConnectionGate, DurablePosition, Hello, KnownPositions, NodeRefusal, NodeRefusalKind};
 
@@ -252,7 +252,7 @@ enum AcceptedConnection<R: Runtime> {
     /// A member, and the protocol that it uses.
     Member(NodeProtocol, Box<NodeConnection<R>>),
     /// A machine that asks to join.
-    Newcomer(newcomer::WaitingNewcomer<FramesOf<R>>),
+    Joiner(joiner::WaitingJoiner<FramesOf<R>>),
 }
 
 /// The open connections of both directions, by the other side.
@@ -321,8 +321,8 @@ impl NodeTransport {
         handlers: BTreeMap<NodeProtocol, ConnectionHandler>,
     ) {
         let handlers = Arc::new(handlers);
-        let patience = Duration::from_millis(limits::HANDSHAKE_MS_CONTENDED);
-        let mut handshakes = HandshakePlaces::new(limits::HANDSHAKES_MAX, patience);
+        let timeout = Duration::from_millis(limits::HANDSHAKE_MS_CONTENDED);
+        let mut handshakes = HandshakePlaces::new(limits::HANDSHAKES_MAX, timeout);
         let mut tasks = tokio::task::JoinSet::new();
         loop {
             while tasks.try_join_next().is_some() {}
@@ -539,7 +539,7 @@ impl<R: Runtime> NodeTransport<R> {
         over.cancel();
         drop(slot);
         match welcomed {
-            Ok(Ok(AcceptedConnection::Newcomer(newcomer))) => self.answer_newcomer(newcomer).await,
+            Ok(Ok(AcceptedConnection::Joiner(joiner))) => self.answer_joiner(joiner).await,
             Ok(Ok(AcceptedConnection::Member(protocol, connection))) => {
                 let held = connection.held.clone();
                 if let Some(handler) = handlers.get(&protocol) {
@@ -566,9 +566,9 @@ impl<R: Runtime> NodeTransport<R> {
         })?;
         if protocol == NodeProtocol::Join {
             return self
-                .read_newcomer(peer, address, frames)
+                .read_joiner(peer, address, frames)
                 .await
-                .map(AcceptedConnection::Newcomer);
+                .map(AcceptedConnection::Joiner);
         }
         let received: Hello = hello::decode(&next_frame(&mut frames).await?)
             .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "the hello is invalid"))?;

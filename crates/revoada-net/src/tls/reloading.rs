@@ -1,6 +1,6 @@
 //! Values that are read from files, and read again when one of the files changes.
 //!
-//! The files are looked at before each handshake. Rejected: reading them once a minute, in which a renewed server is
+//! The files are checked before each handshake. Rejected: reading them once a minute, in which a renewed server is
 //! refused and a revoked client is accepted.
 
 use std::error::Error;

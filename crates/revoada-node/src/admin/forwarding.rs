@@ -59,7 +59,7 @@ impl<R: Runtime> NodeAdmin<R> {
             &self.driver.consensus,
             Duration::from_millis(limits::ROLE_REQUEST_MS_MAX),
         );
-        let deadline = InstantOf::<R>::now() + Duration::from_millis(limits::WRITE_PATIENCE_MS);
+        let deadline = InstantOf::<R>::now() + Duration::from_millis(limits::WRITE_TIMEOUT_MS);
         while !consensus.view().leads {
             match consensus.ask_leader(verb, body.clone(), limit).await {
                 Err(ProposeError::Unavailable(_)) if InstantOf::<R>::now() < deadline => {

@@ -295,7 +295,7 @@ pub(super) fn clocks_apart(now_ms: u64, mut clocks: BTreeMap<NodeId, u64>) -> BT
         .into_iter()
         .map(|(node, clock_ms)| (node, ahead(clock_ms) - middle));
     apart
-        .filter(|(_, apart_ms)| apart_ms.unsigned_abs() > limits::CLOCKS_APART_MS_MAX)
+        .filter(|(_, apart_ms)| apart_ms.unsigned_abs() > limits::CLOCK_SKEW_MS_MAX)
         .collect()
 }
 

@@ -226,7 +226,7 @@ impl<R: Runtime> Fencing<R> {
     /// Renews the lease of this node's session, and starts a new one when that is over.
     pub(super) async fn keep_session(&self, guard: &dyn MachineGuard) {
         loop {
-            let state = self.look(guard).await.unwrap_or_else(FencedState::Waits);
+            let state = self.poll_once(guard).await.unwrap_or_else(FencedState::Waits);
             let is_settled = state == FencedState::Fenced;
             {
                 let mut own = self.own.lock();
@@ -258,7 +258,7 @@ impl<R: Runtime> Fencing<R> {
         if is_settled { renew } else { renew / 5 }
     }
 
-    async fn look(&self, guard: &dyn MachineGuard) -> Result<FencedState, String> {
+    async fn poll_once(&self, guard: &dyn MachineGuard) -> Result<FencedState, String> {
         let (note, wants) = {
             let own = self.own.lock();
             let kept = self.options.timing.hold * KEPT;

@@ -35,7 +35,7 @@ const SEEDS_MAX: usize = 8;
 
 /// A machine that a member has checked.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct CheckedNewcomer {
+pub(crate) struct CheckedJoiner {
     /// Its key.
     pub node: NodeId,
     /// The key of its permit.
@@ -108,7 +108,7 @@ fn refuse_living<R: Runtime>(driver: &Driver<R>, record: &NodeRecord) -> Result<
     let name = &record.name;
     let is_silent = || {
         let since = driver.unreported_down_since(&record.id, &driver.consensus.view());
-        since.is_some_and(|since| elapsed::<R>(since) >= limits::REPLACED_UNHEARD)
+        since.is_some_and(|since| elapsed::<R>(since) >= limits::REPLACEMENT_SILENCE_MIN)
     };
     match seen {
         Some(MemberLiveness::Dead) => Ok(()),
@@ -122,7 +122,7 @@ fn refuse_living<R: Runtime>(driver: &Driver<R>, record: &NodeRecord) -> Result<
         None => {
             let why = format!(
                 "the leader has just started, and does not know yet whether {name} is dead: try again in {} seconds",
-                limits::REPLACED_UNHEARD.as_secs()
+                limits::REPLACEMENT_SILENCE_MIN.as_secs()
             );
             Err(LeaderRefusal::new(ErrorKind::Unavailable, why))
         }
@@ -331,7 +331,7 @@ fn contacts<R: Runtime>(driver: &Driver<R>, max: usize) -> Vec<JoinContact> {
 /// may join and was not reached yet.
 pub(crate) async fn admit<R: Runtime>(
     driver: &Driver<R>,
-    newcomer: CheckedNewcomer,
+    joiner: CheckedJoiner,
 ) -> Result<Option<AdmittedNode>, JoinRefusal> {
     let later = |why: &dyn std::fmt::Display| JoinRefusal::new(JoinRefusalKind::Later, why.to_string());
     let denied = |why: &dyn std::fmt::Display| JoinRefusal::new(JoinRefusalKind::Denied, why.to_string());
@@ -343,10 +343,10 @@ pub(crate) async fn admit<R: Runtime>(
         return Err(denied(&refusal.why));
     }
     let observed = driver.observe();
-    let node = newcomer.node;
+    let node = joiner.node;
     match observed.roles.get(&node) {
         Some(record) if record.is_member() => {
-            if let Some(address) = runs_elsewhere(driver, &newcomer).await {
+            if let Some(address) = runs_elsewhere(driver, &joiner).await {
                 return Err(denied(&format!(
                     "{} runs at {address} with the same key. If this machine is a copy of that one, run `revoada leave \
                      --force` here, and then `revoada join`",
@@ -375,15 +375,15 @@ pub(crate) async fn admit<R: Runtime>(
     }
     if driver
         .consensus
-        .read(|state| shared_permit::is_for_work(state, &newcomer))
+        .read(|state| shared_permit::is_for_work(state, &joiner))
     {
-        return Box::pin(shared_permit::admit(driver, newcomer)).await;
+        return Box::pin(shared_permit::admit(driver, joiner)).await;
     }
     let now_ms = (driver.clock_ms)();
     let permits = &observed.roles.permits;
-    let (terms, user) = match permits.check(&newcomer.permit, &node, now_ms) {
+    let (terms, user) = match permits.check(&joiner.permit, &node, now_ms) {
         Ok(permit) => (permit.terms.clone(), permit.created_by.as_deref()),
-        Err(_) if newcomer.permit == node && permits.get(&node).is_none() => {
+        Err(_) if joiner.permit == node && permits.get(&node).is_none() => {
             let why = format!("no operator has admitted this machine yet: run `revoada admit {node}` on a node");
             return Err(JoinRefusal::new(JoinRefusalKind::NotAdmitted, why));
         }
@@ -408,14 +408,14 @@ pub(crate) async fn admit<R: Runtime>(
     if replaced.is_none_or(|record| record.name != name) {
         refuse_taken(&observed.roles, &name).map_err(|refusal| denied(&refusal.why))?;
     }
-    if !newcomer.is_reached {
+    if !joiner.is_reached {
         return Ok(None);
     }
     let mut transitions = replaced.map_or_else(Vec::new, |record| removal(record, &name, user));
     let reason = match replaced {
         Some(record) => format!("it replaces {}, which is down", record.id.short()),
-        None if newcomer.permit == node => "an operator admitted its key".to_owned(),
-        None => format!("it joined with the token {}", newcomer.permit.short()),
+        None if joiner.permit == node => "an operator admitted its key".to_owned(),
+        None => format!("it joined with the token {}", joiner.permit.short()),
     };
     transitions.push(admission(
         &observed,
@@ -426,12 +426,12 @@ pub(crate) async fn admit<R: Runtime>(
     ));
     let was = lost.map(|record| record.location.clone()).unwrap_or_default();
     let location = NodeLocation {
-        address: newcomer.address.to_string(),
-        zone: terms.zone.or(was.zone).or(newcomer.zone),
-        rack: terms.rack.or(was.rack).or(newcomer.rack),
+        address: joiner.address.to_string(),
+        zone: terms.zone.or(was.zone).or(joiner.zone),
+        rack: terms.rack.or(was.rack).or(joiner.rack),
     };
     let join = NodeJoin {
-        permit: newcomer.permit,
+        permit: joiner.permit,
         blocks: seal(driver, transitions, term, now_ms),
         location,
     };
@@ -447,20 +447,20 @@ pub(crate) async fn admit<R: Runtime>(
     failpoints::hit(Failpoint::AfterTransition);
     drop(acting);
     driver.wake.notify_one();
-    tracing::info!(name, node = %node.short(), address = %newcomer.address, "a machine has joined the cluster");
+    tracing::info!(name, node = %node.short(), address = %joiner.address, "a machine has joined the cluster");
     let roles = driver.consensus.read(|state| state.roles().clone());
     let record = roles.get(&node).ok_or_else(|| later(&NOT_LEADING))?;
     Ok(Some(admitted(driver, record)))
 }
 
 /// Returns the address of the node that has the key of this machine, if it is another machine and answers.
-async fn runs_elsewhere<R: Runtime>(driver: &Driver<R>, newcomer: &CheckedNewcomer) -> Option<SocketAddr> {
-    let node = newcomer.node;
+async fn runs_elsewhere<R: Runtime>(driver: &Driver<R>, joiner: &CheckedJoiner) -> Option<SocketAddr> {
+    let node = joiner.node;
     if node == driver.me {
         return Some(driver.address.get());
     }
     let address = driver.view.borrow().get(&node)?.address;
-    if address == newcomer.address {
+    if address == joiner.address {
         return None;
     }
     let limit = driver.probe_limit();

@@ -13,7 +13,7 @@ use revoada_mesh::addresses::AddressBook;
 use revoada_mesh::runtime::Runtime;
 use revoada_store::admin::joining::{JoinPermitRequest, JoinPermitState, JoinPermitStatus, SharedPermitStatus};
 
-use super::admit::{self, AdmittedNode, CheckedNewcomer};
+use super::admit::{self, AdmittedNode, CheckedJoiner};
 use super::message::{JoinRefusal, JoinRefusalKind};
 use crate::directory::{MemberContacts, MemberDirectory};
 use crate::driver::Driver;
@@ -99,21 +99,21 @@ pub(crate) fn permit_status(permit: &SharedPermit, nodes: usize, now_ms: u64) ->
 }
 
 /// Returns true if a machine that is no member asks with a permit for untrusted nodes, or has joined with one.
-pub(crate) fn is_for_work(state: &ReplicatedState, newcomer: &CheckedNewcomer) -> bool {
+pub(crate) fn is_for_work(state: &ReplicatedState, joiner: &CheckedJoiner) -> bool {
     let untrusted = state.untrusted();
-    untrusted.record(&newcomer.node).is_some() || untrusted.permit(&newcomer.permit).is_some()
+    untrusted.record(&joiner.node).is_some() || untrusted.permit(&joiner.permit).is_some()
 }
 
 /// Adds a machine as an untrusted node; see [`admit::admit`], which holds the lock.
 pub(crate) async fn admit<R: Runtime>(
     driver: &Driver<R>,
-    newcomer: CheckedNewcomer,
+    joiner: CheckedJoiner,
 ) -> Result<Option<AdmittedNode>, JoinRefusal> {
     let denied = |why: &dyn std::fmt::Display| JoinRefusal::new(JoinRefusalKind::Denied, why.to_string());
     let (roles, untrusted) = driver
         .consensus
         .read(|state| (state.roles().clone(), state.untrusted().clone()));
-    let permit = match (untrusted.record(&newcomer.node), untrusted.permit(&newcomer.permit)) {
+    let permit = match (untrusted.record(&joiner.node), untrusted.permit(&joiner.permit)) {
         (Some(record), _) if record.is_untrusted() => return Ok(Some(admitted(driver, record))),
         (None, Some(permit)) => permit,
         _ => {
@@ -125,19 +125,19 @@ pub(crate) async fn admit<R: Runtime>(
     if let Some(refusal) = closed(driver) {
         return Err(denied(&refusal.why));
     }
-    let source = newcomer.source.ok_or_else(|| denied(&unfinished_upgrade().why))?;
+    let source = joiner.source.ok_or_else(|| denied(&unfinished_upgrade().why))?;
     let now_ms = (driver.clock_ms)();
     permit.admits(source, now_ms).map_err(|refused| denied(&refused))?;
-    if !newcomer.is_reached {
+    if !joiner.is_reached {
         return Ok(None);
     }
     let record = UntrustedRecord {
-        id: newcomer.node,
+        id: joiner.node,
         name: untrusted.next_name(permit, &roles),
         location: NodeLocation {
-            address: newcomer.address.to_string(),
-            zone: permit.zone.clone().or(newcomer.zone),
-            rack: permit.rack.clone().or(newcomer.rack),
+            address: joiner.address.to_string(),
+            zone: permit.zone.clone().or(joiner.zone),
+            rack: permit.rack.clone().or(joiner.rack),
         },
         permit: permit.key,
         source,

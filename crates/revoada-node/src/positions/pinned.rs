@@ -19,8 +19,8 @@ fn the_positions_of_other_nodes_are_pinned() {
     let disk = DiskId::of([5; 8]);
     let written = tempfile::tempdir().unwrap();
     let known = positions(written.path());
-    known.saw(NODE, position);
-    known.saw_disk(NODE, disk);
+    known.record(NODE, position);
+    known.record_disk(NODE, disk);
     known.save();
     known.save_disks();
 

@@ -100,10 +100,10 @@ impl UntrustedNode {
 
     /// Follows the members until this node is trusted or removed. Cancel-safe.
     pub fn follow<'a, R: Runtime>(&'a self, transport: &'a NodeTransport<R>) -> BoxFuture<'a, UntrustedEnd> {
-        Box::pin(self.ask_again_and_again(transport))
+        Box::pin(self.poll_members(transport))
     }
 
-    async fn ask_again_and_again<R: Runtime>(&self, transport: &NodeTransport<R>) -> UntrustedEnd {
+    async fn poll_members<R: Runtime>(&self, transport: &NodeTransport<R>) -> UntrustedEnd {
         let mut backoff = Backoff::new(limits::STANDING_PAUSE, limits::STANDING_PAUSE_MAX);
         // Nodes begin at different members, and take turns, so that none keeps them with an old state.
         let mut turn = usize::from(transport.id().as_bytes()[0]);

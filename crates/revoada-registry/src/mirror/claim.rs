@@ -8,7 +8,7 @@ use std::convert::Infallible;
 use bytes::Bytes;
 use revoada_content::{BlobInfo, ContentError, ImageDigest, SharedRecord};
 
-use super::limits::{CLAIM_AGE_MAX, CLAIM_LOOK_EVERY, CLAIM_RENEWED_EVERY};
+use super::limits::{CLAIM_AGE_MAX, CLAIM_POLL_INTERVAL, CLAIM_RENEWED_EVERY};
 use super::{MirrorPull, random_bytes};
 
 /// The stored form of a claim: the id of its download, and the time of its renewal in milliseconds since 1970, big-endian.
@@ -57,7 +57,7 @@ impl DownloadClaim {
                 }
             }
             waits();
-            tokio::time::sleep(CLAIM_LOOK_EVERY).await;
+            tokio::time::sleep(CLAIM_POLL_INTERVAL).await;
         }
     }
 

@@ -50,5 +50,5 @@ pub const CLAIMED_BYTES_MIN: u64 = 256 << 10;
 pub const CLAIM_RENEWED_EVERY: Duration = Duration::from_secs(5);
 /// The age at which a claim is void.
 pub const CLAIM_AGE_MAX: Duration = Duration::from_secs(15);
-/// The interval at which a node looks whether another one has finished a download.
-pub const CLAIM_LOOK_EVERY: Duration = Duration::from_millis(250);
+/// The interval at which a node checks whether another one has finished a download.
+pub const CLAIM_POLL_INTERVAL: Duration = Duration::from_millis(250);

@@ -77,7 +77,7 @@ fn detection(judgement: DetectorThresholds) -> (Duration, Duration) {
     let mut now = Instant::now();
     for heartbeat in 0..1_000 {
         now += look;
-        detector.saw(node, 1, heartbeat, now);
+        detector.record(node, 1, heartbeat, now);
     }
     let heard = now;
     // No node is dead before that silence, so it is one step.
@@ -89,7 +89,7 @@ fn detection(judgement: DetectorThresholds) -> (Duration, Duration) {
     now += 2 * judgement.interval_max;
     let back = now;
     for heartbeat in 1_000.. {
-        detector.saw(node, 1, heartbeat, now);
+        detector.record(node, 1, heartbeat, now);
         if detector.judge(&node, now) == MemberLiveness::Alive {
             break;
         }

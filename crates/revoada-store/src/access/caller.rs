@@ -104,8 +104,8 @@ impl AccessControl {
         })
     }
 
-    /// Runs a check on a recent state. Before it refuses, it looks again at the newest one: a permission that was granted a
-    /// moment ago works at once, on every node.
+    /// Runs a check on a recent state. Before it refuses, it repeats the check on the newest one: a permission that was
+    /// granted a moment ago works at once, on every node.
     async fn check<T>(&self, check: impl Fn(&Arc<AccessState>) -> Result<T, StoreError>) -> Result<T, StoreError> {
         let arrived = Instant::now();
         match check(&self.recent().await) {

@@ -101,13 +101,13 @@ pub(super) async fn apply_expecting(
 }
 
 /// Longest wait for an event: an event that the backend lost fails the case instead of hanging it.
-const EVENT_PATIENCE: Duration = Duration::from_secs(30);
+const EVENT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The next event of a watch.
 pub(super) async fn next(watch: &mut WatchStream) -> Result<WatchEvent, String> {
-    match tokio::time::timeout(EVENT_PATIENCE, watch.next()).await {
+    match tokio::time::timeout(EVENT_TIMEOUT, watch.next()).await {
         Ok(Some(event)) => ok("a watch", event),
         Ok(None) => Err("a watch ended without a reset".to_owned()),
-        Err(_) => Err(format!("a watch reported nothing for {EVENT_PATIENCE:?}")),
+        Err(_) => Err(format!("a watch reported nothing for {EVENT_TIMEOUT:?}")),
     }
 }

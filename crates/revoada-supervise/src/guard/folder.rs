@@ -73,7 +73,7 @@ impl GuardFolder {
         }
     }
 
-    /// Writes the lease, which the guard reads at its next look.
+    /// Writes the lease, which the guard reads at its next check.
     pub fn grant(&self, lease: &FenceLease) -> io::Result<()> {
         self.replace(LEASE, &lease.to_json(&self.boot))
     }

@@ -58,7 +58,8 @@ pub struct GuardLink {
 struct GuardAttempt {
     process: Option<(DetachedProcess, Instant)>,
     retry: RetryBackoff,
-    /// The guard has reported after [`limits::PROGRAM_STEADY`], or as one that an earlier process of the node started.
+    /// The guard has reported after [`limits::COMPONENT_STABLE_AFTER`], or as one that an earlier process of the node
+    /// started.
     is_steady: bool,
 }
 
@@ -127,7 +128,7 @@ impl GuardLink {
             && attempt
                 .process
                 .as_ref()
-                .is_none_or(|(_, since)| since.elapsed() >= limits::PROGRAM_STEADY)
+                .is_none_or(|(_, since)| since.elapsed() >= limits::COMPONENT_STABLE_AFTER)
         {
             attempt.is_steady = true;
             attempt.retry.reset();
@@ -278,7 +279,7 @@ mod tests {
         // The successor is this program, which lists no tests and exits.
         provide_guard(&["--list"]);
         for (age, is_replaced) in [
-            (Some(limits::PROGRAM_STEADY), true),
+            (Some(limits::COMPONENT_STABLE_AFTER), true),
             (None, true),
             (Some(Duration::ZERO), false),
         ] {
@@ -330,10 +331,10 @@ mod tests {
 
     #[tokio::test]
     async fn only_a_steady_guard_resets_the_pause_before_a_restart() {
-        assert!(pause_after_report(Duration::ZERO).await > limits::PROGRAM_RETRY_MIN);
+        assert!(pause_after_report(Duration::ZERO).await > limits::COMPONENT_BACKOFF_MIN);
         assert_eq!(
-            pause_after_report(limits::PROGRAM_STEADY).await,
-            limits::PROGRAM_RETRY_MIN
+            pause_after_report(limits::COMPONENT_STABLE_AFTER).await,
+            limits::COMPONENT_BACKOFF_MIN
         );
     }
 }

@@ -101,8 +101,8 @@ pub fn run(mut setup: GuardSetup) -> Result<(), GuardStartError> {
         guard.watchdog = Some(Box::new(opened));
     }
     while !guard.may_exit() {
-        let lease = guard.look();
-        sleep(lease.map_or(limits::GUARD_LOOK, |lease| lease.timing.look.min(limits::GUARD_LOOK)));
+        let lease = guard.check();
+        sleep(lease.map_or(limits::GUARD_POLL, |lease| lease.timing.look.min(limits::GUARD_POLL)));
     }
     // Some watchdogs cannot be stopped, and reset the machine.
     drop(guard.watchdog.map(ResetTimer::disarm));
@@ -118,14 +118,14 @@ struct GuardProcess {
     watchdog: Option<Box<dyn ResetTimer>>,
     decision: FenceGuard,
     state: GuardState,
-    /// Number of processes and volumes that the last look's kill has left.
+    /// Number of processes and volumes that remain after the last kill.
     left: Option<usize>,
     unprotected: Vec<String>,
 }
 
 impl GuardProcess {
     /// Reads the lease, does what that demands, and reports it. Returns the lease.
-    fn look(&mut self) -> Option<FenceLease> {
+    fn check(&mut self) -> Option<FenceLease> {
         let mut problem = None;
         let mut note = |error: io::Error| problem = Some(ErrorChain(&error).to_string());
         let lease = self.folder.lease().map_err(&mut note).ok().flatten();

@@ -39,7 +39,7 @@ impl PodVolumes {
                         worker.left.store(left, Ordering::Release);
                     }
                 }
-                sleep(limits::GUARD_LOOK);
+                sleep(limits::GUARD_POLL);
             }
         };
         Builder::new().name("volumes".to_owned()).spawn(work)?;

@@ -33,7 +33,7 @@ impl WatchedNode {
                     *found.kubelet.lock() = noted.map(|noted| noted.process);
                 }
                 found.is_forgotten.store(is_missing(&note), Ordering::Relaxed);
-                sleep(limits::GUARD_LOOK);
+                sleep(limits::GUARD_POLL);
             }
         };
         Builder::new().name("kubelet".to_owned()).spawn(watch)?;

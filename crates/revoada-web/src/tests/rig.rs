@@ -23,7 +23,7 @@ use tower::ServiceExt as _;
 
 use super::cluster::{NOW_MS, StagedCluster};
 use crate::calls::PageCalls;
-use crate::{PageSurroundings, WebPage};
+use crate::{PageDependencies, WebPage};
 
 pub struct PageRig {
     pub cluster: Arc<StagedCluster>,
@@ -44,7 +44,7 @@ impl PageRig {
         let (cluster, store) = (Arc::new(StagedCluster::of(nodes)), Arc::new(MemoryBackend::new()));
         let (nodes_digest, stopping) = (Arc::new(AtomicU64::new(0)), watch::Sender::new(false));
         let (roles, digest, random) = (cluster.roles.clone(), nodes_digest.clone(), TestNode::default());
-        let page = WebPage::new(PageSurroundings {
+        let page = WebPage::new(PageDependencies {
             node: "node-2".to_owned(),
             address: "127.0.0.1:7202".parse().ok(),
             cluster_file: cluster.cluster_file.clone(),

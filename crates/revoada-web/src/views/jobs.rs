@@ -15,7 +15,7 @@ use crate::paths::JobAddress;
 use crate::visit::{PageView, PageVisit, ViewUpdates};
 
 pub fn runs_jobs(visit: &PageVisit) -> bool {
-    visit.request.page.surroundings.cluster_file.declaration().face().kind() == FaceKind::Nomad
+    visit.request.page.dependencies.cluster_file.declaration().face().kind() == FaceKind::Nomad
 }
 
 /// Reads from Nomad's API; without a quorum, from this node's copy of the jobs.

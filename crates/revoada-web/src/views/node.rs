@@ -37,7 +37,7 @@ pub async fn show(visit: &PageVisit) -> Result<PageView, Failure> {
     let untrusted = status.untrusted.iter().find(|node| node.name == name);
     let (node, facts, state) = match (trusted, untrusted) {
         (Some(node), _) => {
-            let roles = (visit.request.page.surroundings.roles)();
+            let roles = (visit.request.page.dependencies.roles)();
             (NodeRow::of(visit, node, &roles), facts(node), node.state)
         }
         (None, Some(node)) => {

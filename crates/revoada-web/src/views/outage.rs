@@ -68,7 +68,7 @@ pub async fn forecast(visit: &PageVisit, dying: &BTreeSet<&str>) -> OutagePanel 
         }) => {
             panel.describe(&forecast);
             if !is_declaration_current {
-                let own = &visit.request.page.surroundings.node;
+                let own = &visit.request.page.dependencies.node;
                 panel.remarks.push(PageProse::new(&format!(
                     "The page cannot read the declaration, so it assumes the topology with which {own} started."
                 )));
@@ -94,7 +94,7 @@ async fn simulate(visit: &PageVisit, dying: &BTreeSet<&str>) -> Result<Simulated
     // The roles hold the reasons of quarantines and the history of failures, as `history` shows them.
     let permission = AccessRequest::of_cluster(AccessVerb::Get, cluster_resource::NODES);
     visit.request.calls.caller.require_last_known(&permission).await?;
-    let own = &page.surroundings.node;
+    let own = &page.dependencies.node;
     if !status
         .nodes
         .iter()
@@ -114,7 +114,7 @@ async fn simulate(visit: &PageVisit, dying: &BTreeSet<&str>) -> Result<Simulated
     };
     // A node does not restart for another topology, so the declaration of its start is only a fallback.
     let declared: Option<Value> = visit.request.calls.read("/v1/declaration").await.ok();
-    let (mut cluster_file, roles) = ((*page.surroundings.cluster_file).clone(), (page.surroundings.roles)());
+    let (mut cluster_file, roles) = ((*page.dependencies.cluster_file).clone(), (page.dependencies.roles)());
     off_thread(move || {
         let _place = place;
         let current = declared.and_then(|declared| cluster_file.read_declaration(&declared.to_string()).ok());

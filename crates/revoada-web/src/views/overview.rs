@@ -190,12 +190,12 @@ async fn health(visit: &PageVisit) -> Option<Result<std::sync::Arc<HealthReport>
         )
         .await
     };
-    Some(page.health.get((page.surroundings.nodes_digest)(), call).await)
+    Some(page.health.get((page.dependencies.nodes_digest)(), call).await)
 }
 
 /// Returns the nodes that match the filter. While they fit on one page, a change of role moves none of them.
 fn rows(visit: &PageVisit) -> Vec<NodeRow<'_>> {
-    let (roles, status) = ((visit.request.page.surroundings.roles)(), &visit.status);
+    let (roles, status) = ((visit.request.page.dependencies.roles)(), &visit.status);
     let trusted = status.nodes.iter().map(|node| NodeRow::of(visit, node, &roles));
     let mut rows: Vec<_> = trusted
         .chain(status.untrusted.iter().map(NodeRow::of_untrusted))

@@ -37,7 +37,7 @@ use crate::machine_backend::MachineBackend;
 type MachinePods = Arc<MachineBackend<SupervisedSystemdBackend>>;
 
 /// Interval of empty messages to the caller of a command, which detect that the caller has disconnected.
-const CALLER_ASKED_EVERY: Duration = Duration::from_secs(1);
+const CALLER_PING_INTERVAL: Duration = Duration::from_secs(1);
 
 /// `GET /v1/pods/{name}/logs` and, by upgrade, `GET /v1/pods/{name}/exec`.
 pub(crate) fn routes(pods: MachinePods) -> Router {
@@ -264,7 +264,7 @@ async fn copy_streams(
         let mut ended = pin!(ended);
         // While a command does not read its input, nobody reads from the connection, and only a write shows that the
         // caller has disconnected.
-        let mut asks = interval(CALLER_ASKED_EVERY);
+        let mut asks = interval(CALLER_PING_INTERVAL);
         asks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let message = tokio::select! {

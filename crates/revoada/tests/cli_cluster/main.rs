@@ -18,7 +18,7 @@ use up_folder::UpTempDir;
 /// Time limit for any step of a cluster of debug builds on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(90);
 /// Polling interval.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A cluster that `up --detach` made in a folder of its own; dropping it takes everything away.
 struct Cluster(UpTempDir);
@@ -69,7 +69,7 @@ impl Cluster {
                 return;
             }
             assert!(Instant::now() < deadline, "waited for {text:?}: {reported}");
-            std::thread::sleep(LOOK_EVERY);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
@@ -107,7 +107,7 @@ impl Cluster {
             }
             let seen = [ran.stdout, ran.stderr].concat();
             assert!(Instant::now() < deadline, "waited for {what}: {seen}");
-            std::thread::sleep(LOOK_EVERY);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
@@ -415,7 +415,7 @@ fn a_normal_start_logs_five_lines_and_a_failure_is_reported_with_what_to_do() {
                 break log;
             }
             assert!(Instant::now() < deadline, "{log}");
-            std::thread::sleep(LOOK_EVERY);
+            std::thread::sleep(POLL_INTERVAL);
         };
         assert_eq!(log.lines().count(), 5, "{log}");
         assert!(!log.contains("ERROR"), "{log}");

@@ -143,7 +143,7 @@ async fn a_slow_follower_is_waited_for_and_fills_nobodys_memory() {
     writers.abort_all();
 
     // What waited for it is there once it is not slow any more. It may be quarantined by then: it flapped.
-    // It lacks up to 300 MB, which take a busy machine more than the usual patience.
+    // It lacks up to 300 MB, which take a busy machine more than the usual timeout.
     cluster.nodes[victim].resume();
     cluster
         .seen("all three are caught up", LONG, |status| {

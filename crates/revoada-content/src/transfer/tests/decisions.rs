@@ -10,9 +10,9 @@ use serde::de::DeserializeOwned;
 use super::network::id;
 use crate::ContentAddress;
 use crate::transfer::pace::FetchPace;
-use crate::transfer::plan::{AskOutcome, FetchNeeds, FetchPlan, FetchStep};
+use crate::transfer::plan::{ChunkRequestOutcome, FetchNeeds, FetchPlan, FetchStep};
 use crate::transfer::relays::RelayTable;
-use crate::transfer::wire::{self, BlobReply, BlobRequest, ChunkAskMode};
+use crate::transfer::wire::{self, BlobReply, BlobRequest, ChunkRequestMode};
 
 const ADDRESS: ContentAddress = ContentAddress([0xab; 32]);
 
@@ -43,17 +43,17 @@ fn a_plan_goes_from_the_holder_to_its_relay_and_back_then_searches_then_gives_up
     let mut plan = FetchPlan::new();
     plan.add_holder(id(1));
     assert_eq!(steps(&mut plan, 0), "#1 Shared 1");
-    plan.answered(1, AskOutcome::Redirected(Some(id(2))));
+    plan.answered(1, ChunkRequestOutcome::Redirected(Some(id(2))));
     assert_eq!(steps(&mut plan, 0), "#2 Relayed 2");
     assert_eq!(steps(&mut plan, 999), "");
     assert_eq!(steps(&mut plan, 1000), "#3 Direct 1");
     // A second referral breaks the protocol.
-    plan.answered(3, AskOutcome::Redirected(Some(id(3))));
-    plan.answered(2, AskOutcome::Failed);
+    plan.answered(3, ChunkRequestOutcome::Redirected(Some(id(3))));
+    plan.answered(2, ChunkRequestOutcome::Failed);
     assert_eq!(steps(&mut plan, 1001), "#4 Probe 3");
-    plan.answered(4, AskOutcome::Offering);
+    plan.answered(4, ChunkRequestOutcome::Offering);
     assert_eq!(steps(&mut plan, 1002), "#5 Direct 3");
-    plan.answered(5, AskOutcome::Lacking);
+    plan.answered(5, ChunkRequestOutcome::Lacking);
     assert_eq!(steps(&mut plan, 1003), "GiveUp 0");
 }
 
@@ -78,7 +78,7 @@ fn a_segment_follows_the_referral_for_its_first_chunk_unless_that_names_a_holder
         plan.add_holder(id(1));
         plan.add_holder(id(2));
         assert_eq!(steps_towards(8, &mut plan, 0), "#1 Shared 1");
-        plan.answered(1, AskOutcome::Redirected(Some(id(named))));
+        plan.answered(1, ChunkRequestOutcome::Redirected(Some(id(named))));
         assert_eq!(steps_towards(8, &mut plan, 0), expected);
     }
 }
@@ -88,9 +88,9 @@ fn a_segment_leaves_a_relay_that_lacks_its_first_chunk() {
     let mut plan = FetchPlan::new();
     plan.add_holder(id(1));
     assert_eq!(steps_towards(8, &mut plan, 0), "#1 Shared 1");
-    plan.answered(1, AskOutcome::Redirected(Some(id(2))));
+    plan.answered(1, ChunkRequestOutcome::Redirected(Some(id(2))));
     assert_eq!(steps(&mut plan, 0), "#2 Relayed 2");
-    plan.answered(2, AskOutcome::Lacking);
+    plan.answered(2, ChunkRequestOutcome::Lacking);
     assert_eq!(steps_towards(8, &mut plan, 0), "#3 Direct 1, #4 Shared 1");
 }
 
@@ -142,11 +142,11 @@ fn messages_keep_their_bytes() {
         address,
         size_bytes,
         chunk: 1,
-        mode: ChunkAskMode::Shared,
+        mode: ChunkRequestMode::Shared,
     };
     assert_pinned(chunk, b"\xa1echunk\xa4gaddress@jsize_bytes\x05echunk\x01dmodefshared");
-    assert_pinned(ChunkAskMode::Direct, b"fdirect");
-    assert_pinned(ChunkAskMode::Relayed, b"grelayed");
+    assert_pinned(ChunkRequestMode::Direct, b"fdirect");
+    assert_pinned(ChunkRequestMode::Relayed, b"grelayed");
     assert_pinned(BlobRequest::Probe { address }, b"\xa1eprobe\xa1gaddress@");
     let copy = BlobRequest::Copy {
         address,

@@ -63,7 +63,7 @@ async fn a_node_that_reads_a_range_does_not_hold_up_those_behind_it() {
     swarm.with(1, |node| node.mbit_per_s = 20);
     let bytes = sample(40 * CHUNK);
     let source = swarm.add(&[0], &bytes).await;
-    // The slow end of its download outlasts the patience of the other node.
+    // The slow end of its download outlasts the timeout of the other node.
     let first = swarm.exchange(1);
     let range = |chunks: Range<usize>| (chunks.start * CHUNK) as u64..(chunks.end * CHUNK) as u64;
     // A read returns with its first chunk, so the holder names this node from now on.

@@ -10,7 +10,7 @@ use crate::fencing::{
     BootTime, FenceChange, FenceContacts, FenceGuard, FenceLease, FenceRecords, FenceTiming, GuardOrder, GuardState,
 };
 
-/// One step of the clock, at which each guard looks once.
+/// One step of the clock, at which each guard checks once.
 const STEP_MS: u64 = 100;
 /// Interval between two renewals of a connected machine.
 const RENEW_MS: u64 = 1_000;

@@ -122,7 +122,7 @@ impl WorkState {
         self.advance();
         let result = change(self);
         if self.written() == written {
-            self.retreat();
+            self.release_index();
         }
         result
     }

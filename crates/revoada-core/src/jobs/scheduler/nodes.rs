@@ -116,12 +116,12 @@ impl WorkState {
             ..node
         });
         if loses_trust {
-            self.evict_misfits(id);
+            self.evict_infeasible(id);
         }
     }
 
     /// Moves the allocations whose constraints a node no longer meets.
-    fn evict_misfits(&mut self, node: WorkId) {
+    fn evict_infeasible(&mut self, node: WorkId) {
         for allocation in self
             .allocations_of_node(node)
             .filter(|one| one.is_live())

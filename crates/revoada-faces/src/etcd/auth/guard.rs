@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use revoada_core::keyspace::{KeyspaceView, LeaseId, OpResult, Revision, Txn, TxnAnswer, TxnOp};
-use revoada_core::limits::{ETCD_CATCH_UP_MS_MAX, ETCD_CURRENT_STATE_LOOK_MS};
+use revoada_core::limits::{ETCD_CATCH_UP_MS_MAX, ETCD_CURRENT_STATE_POLL_MS};
 use revoada_net::backoff::Backoff;
 use revoada_store::{Consistency, KeyspaceError, LOGIN_SECRET_BYTES, LoginSecret};
 use tokio::time::MissedTickBehavior;
@@ -217,8 +217,8 @@ impl EtcdFace {
         let users = self.user_record.read_by(answer.results.first())?;
         let alarms = self.alarm_record.read_by(answer.results.get(1))?;
         if users.is_some_and(|users| users.value.enabled) {
-            let patience = Duration::from_millis(ETCD_CATCH_UP_MS_MAX);
-            return match tokio::time::timeout(patience, self.view(Consistency::Linearizable)).await {
+            let timeout = Duration::from_millis(ETCD_CATCH_UP_MS_MAX);
+            return match tokio::time::timeout(timeout, self.view(Consistency::Linearizable)).await {
                 Ok(Ok(view)) => self.caller_in(&view, credentials),
                 Ok(Err(_)) | Err(_) => Err(refusal::NOT_REPLICATING.into()),
             };
@@ -235,7 +235,7 @@ impl EtcdFace {
     /// Checks regularly that this node's state is kept up to date. Calls check it too, but after an interruption between
     /// two calls the second one would take an old state for the present one.
     pub(in crate::etcd) async fn keep_checking_state(&self) {
-        let interval = Duration::from_millis(ETCD_CURRENT_STATE_LOOK_MS);
+        let interval = Duration::from_millis(ETCD_CURRENT_STATE_POLL_MS);
         let mut checks = tokio::time::interval(interval);
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut backoff = Backoff::new(interval * 2, interval * CHECKS_PER_READ_MAX);

@@ -193,7 +193,7 @@ fn insert<T>(tree: &mut WatchedRangeTree<T>, start: Bytes, end: WatchedRangeEnd,
         std::cmp::Ordering::Less => insert(&mut node.left, start, end, new),
         std::cmp::Ordering::Greater => insert(&mut node.right, start, end, new),
     };
-    node.look();
+    node.update_furthest();
     let priority = node.priority;
     let higher = |child: &WatchedRangeTree<T>| child.as_ref().is_some_and(|child| child.priority > priority);
     let (left, right) = (higher(&node.left), higher(&node.right));
@@ -217,9 +217,9 @@ fn rotate<T>(
         return;
     };
     *child_of(&mut parent) = inner_of(&mut child).take();
-    parent.look();
+    parent.update_furthest();
     *inner_of(&mut child) = Some(parent);
-    child.look();
+    child.update_furthest();
     *tree = Some(child);
 }
 
@@ -234,7 +234,7 @@ fn remove<T>(tree: &mut WatchedRangeTree<T>, start: &Bytes, end: &WatchedRangeEn
         let (left, right) = (node.left.take(), node.right.take());
         *tree = merge(left, right);
     } else {
-        node.look();
+        node.update_furthest();
     }
     removed
 }
@@ -244,11 +244,11 @@ fn merge<T>(left: WatchedRangeTree<T>, right: WatchedRangeTree<T>) -> WatchedRan
     match (left, right) {
         (Some(mut left), Some(mut right)) => Some(if left.priority >= right.priority {
             left.right = merge(left.right.take(), Some(right));
-            left.look();
+            left.update_furthest();
             left
         } else {
             right.left = merge(Some(left), right.left.take());
-            right.look();
+            right.update_furthest();
             right
         }),
         (left, right) => left.or(right),
@@ -271,7 +271,7 @@ fn stab<'a, T>(tree: &'a WatchedRangeTree<T>, key: &[u8], found: &mut impl FnMut
 
 impl<T> WatchedRangeNode<T> {
     /// Recomputes the furthest end.
-    fn look(&mut self) {
+    fn update_furthest(&mut self) {
         let children = [&self.left, &self.right];
         let below = children.into_iter().flatten().map(|child| &child.furthest).max();
         let furthest = below.filter(|below| **below > self.end).unwrap_or(&self.end).clone();

@@ -15,7 +15,7 @@ use revoada_store::access::CallerStanding;
 use revoada_store::versions::{ResourceHistory, time_of};
 use revoada_store::{ApplyRequest, Capability, NotFound, ReadOptions, StoreError, StoredResource};
 
-use super::{ResourceOperations, away_if, exact, to_its_end};
+use super::{ResourceOperations, exact, offload_if, to_its_end};
 use crate::native::Failure;
 use crate::native::message::{AppliedResource, Target};
 
@@ -31,7 +31,7 @@ impl ResourceOperations {
     /// Reads the last versions of a resource, which may be deleted. A `stale` read needs no quorum.
     pub(in crate::native) async fn versions(&self, target: Target, stale: bool) -> Result<ListedVersions, Failure> {
         let history = self.history(target, ReadOptions { revision: None, stale }).await?;
-        away_if(true, move || {
+        offload_if(true, move || {
             let items = history.versions.iter().enumerate().map(|(index, version)| {
                 let (author, time) = version
                     .by
@@ -59,7 +59,7 @@ impl ResourceOperations {
         let (if_revision, dry_run) = (request.if_revision, request.dry_run);
         let history = self.history(request.target, ReadOptions::LINEARIZABLE).await?;
         let resource = history.reference.clone();
-        let plan = away_if(true, move || Ok(history.plan_undo(if_revision)?)).await?;
+        let plan = offload_if(true, move || Ok(history.plan_undo(if_revision)?)).await?;
         let apply = ApplyRequest {
             resources: vec![plan.resource],
             if_revision: Some(plan.if_revision),
@@ -97,7 +97,7 @@ impl ResourceOperations {
             return Err(StoreError::from(NotFound { reference }).into());
         }
         let capabilities = self.backend().capabilities();
-        away_if(true, move || {
+        offload_if(true, move || {
             Ok(ResourceHistory::new(reference, present, recorded, capabilities))
         })
         .await

@@ -12,7 +12,7 @@ use revoada_store::ReadOptions;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-use super::{INLINE_BYTES_MAX, away_if};
+use super::{INLINE_BYTES_MAX, offload_if};
 use crate::native::extract::{PathSegments, QueryFlag, QueryParameters, media_type, whole_body};
 use crate::native::message::{
     AppliedDocuments, ApplyDocuments, CREATE_REVISION_HEADER, DeleteResource, DeletedResource, Document, GetResource,
@@ -40,7 +40,7 @@ pub async fn apply(
 ) -> Result<Json<AppliedDocuments>, Failure> {
     let format = body_format(&headers)?;
     let body = whole_body(&headers, body).await?;
-    let request = away_if(body.len() > INLINE_BYTES_MAX, move || {
+    let request = offload_if(body.len() > INLINE_BYTES_MAX, move || {
         read_apply(format, body, parameters)
     })
     .await?;

@@ -64,7 +64,7 @@ impl ResourceOperations {
             return Err(Failure::new(ErrorKind::Exhausted, message));
         }
         let bytes: usize = documents.iter().map(|document| document.document.len()).sum();
-        let resources = away_if(bytes > INLINE_BYTES_MAX, move || parse_all(&documents)).await?;
+        let resources = offload_if(bytes > INLINE_BYTES_MAX, move || parse_all(&documents)).await?;
         let backend = Arc::clone(self.backend());
         let request = ApplyRequest {
             resources,
@@ -96,7 +96,7 @@ impl ResourceOperations {
         let format = format.unwrap_or(resource.format);
         let is_copied = format == resource.format && format != ResourceFormat::Yaml;
         let long = !is_copied && resource.document.len() > INLINE_BYTES_MAX;
-        let document = away_if(long, move || render(&resource, format)).await?;
+        let document = offload_if(long, move || render(&resource, format)).await?;
         Ok(GotResource {
             format,
             document,
@@ -154,7 +154,7 @@ impl ResourceOperations {
             })
             .await?;
         let versions = authors.then(|| Arc::clone(self.resources.versions()));
-        away_if(listing.items.len() > INLINE_ITEMS_MAX, move || {
+        offload_if(listing.items.len() > INLINE_ITEMS_MAX, move || {
             page(&listing, versions.as_deref())
         })
         .await
@@ -283,7 +283,7 @@ async fn to_its_end<T: Send + 'static>(
 }
 
 /// Runs `work` on a thread for blocking work if it is `long`, else at once.
-async fn away_if<T: Send + 'static>(
+async fn offload_if<T: Send + 'static>(
     long: bool,
     work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
 ) -> Result<T, Failure> {

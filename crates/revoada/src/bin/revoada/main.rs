@@ -81,7 +81,7 @@ fn main() -> ExitCode {
     let code = match outcome {
         Ok(exit) => exit.code(),
         Err(error) => {
-            say(&error.text(json));
+            print_to_stderr(&error.text(json));
             error.code()
         }
     };
@@ -194,7 +194,7 @@ fn refuse(error: &clap::Error) -> ExitCode {
             .to_owned();
         let mut failure = CliError::invalid(message);
         failure.failure.causes = lines.map(str::to_owned).collect();
-        say(&failure.text(true));
+        print_to_stderr(&failure.text(true));
     } else {
         // A closed stderr is not an error.
         let _ = error.print();
@@ -214,7 +214,7 @@ fn wants_json() -> bool {
             .any(|pair| (pair[0] == "-o" || pair[0] == "--output") && pair[1] == "json")
 }
 
-fn say(text: &str) {
+fn print_to_stderr(text: &str) {
     // A closed stderr is not an error; the exit code still reports the failure.
     let _ = std::io::stderr().lock().write_all(text.as_bytes());
 }

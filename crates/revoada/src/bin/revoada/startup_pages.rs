@@ -14,8 +14,8 @@ use revoada_net::backoff::Backoff;
 use revoada_net::task;
 use revoada_store::admin::QuorumState;
 
-/// The pauses between the looks at the cluster.
-const QUORUM_LOOKS: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(5));
+/// The pauses between the checks of the cluster.
+const QUORUM_POLL_BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(5));
 
 /// The time after the first quorum in which the node still starts: the services that need a quorum, such as the scheduler.
 const START_AFTER_QUORUM: Duration = Duration::from_secs(2);
@@ -23,7 +23,7 @@ const START_AFTER_QUORUM: Duration = Duration::from_secs(2);
 /// Releases the pages soon after the cluster has a quorum: bootstrapping or joining is part of the node's start.
 pub fn release_when_ready(node: &RunningNode) {
     // The task must not keep the services of a stopped node alive.
-    let (admin, mut pauses) = (Arc::downgrade(&node.admin), QUORUM_LOOKS);
+    let (admin, mut pauses) = (Arc::downgrade(&node.admin), QUORUM_POLL_BACKOFF);
     task::spawn(async move {
         while let Some(admin) = admin.upgrade() {
             let status = admin.status().await;

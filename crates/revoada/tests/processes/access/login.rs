@@ -321,7 +321,7 @@ async fn a_context_follows_the_rotations_that_it_requests() {
         &format!("revoada user add ada --key .ssh/id_ed25519.pub --role admin --endpoint {folder}"),
     );
     ada.run(0, &format!("{} --no-registry", login.trim_end()));
-    for _ in 0..revoada::core::limits::HTTPS_FORMER_AUTHORITIES_MAX + 2 {
+    for _ in 0..revoada::core::limits::HTTPS_FORMER_CAS_MAX + 2 {
         ada.run(0, "revoada certs rotate --https --yes");
     }
     ada.run(0, "revoada status");

@@ -21,7 +21,7 @@ use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
 
 use super::PATIENCE;
-use crate::support::LOOK_AGAIN;
+use crate::support::POLL_INTERVAL;
 
 /// Time limit for one request.
 const REQUEST: Duration = Duration::from_secs(60);
@@ -139,7 +139,7 @@ impl Api {
                 Err(error) => error,
             };
             assert!(Instant::now() < deadline, "{path} takes no {object}: {message}");
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::machines::World;
 use crate::support::program;
 
-/// For how long is looked.
+/// The duration of the measurement.
 const IDLE: Duration = Duration::from_secs(30);
 
 /// Measures the number of cores that all processes of the cluster use, and the memory of the largest node of revoada

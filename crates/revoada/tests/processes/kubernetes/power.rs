@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use super::api::Api;
 use super::machines::{PROGRAMS_OF_MACHINES, World, servers};
 use super::{MAPS, PATIENCE, at_rest, config_map, judge, map_name, names_in_pages, namespace};
-use crate::support::{LOOK_AGAIN, Machines, not_run, until};
+use crate::support::{Machines, POLL_INTERVAL, not_run, until};
 
 /// Number of power losses, unless `TIMES_VARIABLE` sets it.
 const TIMES: usize = 10;
@@ -101,7 +101,7 @@ async fn write(api: Api, written: Arc<AtomicUsize>, longest: Arc<Mutex<Duration>
 async fn watch(api: Api, mut revision: String, reported: Arc<Mutex<Vec<Value>>>) {
     loop {
         let Ok(watched) = api.watch_from(MAPS, &revision).await else {
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             continue;
         };
         let mut taken = 0;
@@ -119,7 +119,7 @@ async fn watch(api: Api, mut revision: String, reported: Arc<Mutex<Vec<Value>>>)
             if has_ended {
                 break;
             }
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::support::{LOOK_AGAIN, Machine, PATIENCE, Site, config_map};
+use crate::support::{Machine, PATIENCE, POLL_INTERVAL, Site, config_map};
 
 /// Joins 50 real machines to a cluster of one, four at a time, under writes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -25,7 +25,7 @@ async fn fifty_machines_join_within_thirty_seconds() {
             if longest > PATIENCE {
                 break;
             }
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         longest
     });

@@ -10,7 +10,7 @@ use revoada::core::error::ErrorKind;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use crate::support::{LOOK_AGAIN, PATIENCE, config_map, until};
+use crate::support::{PATIENCE, POLL_INTERVAL, config_map, until};
 
 const WAITS: ClientOptions = ClientOptions {
     connect_timeout: Duration::from_secs(1),
@@ -88,7 +88,7 @@ async fn write(
                 match FramedClient::connect(endpoint, WAITS).await {
                     Ok(client) => client,
                     Err(_) => {
-                        tokio::time::sleep(LOOK_AGAIN).await;
+                        tokio::time::sleep(POLL_INTERVAL).await;
                         continue;
                     }
                 }

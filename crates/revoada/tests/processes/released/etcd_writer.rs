@@ -9,7 +9,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::etcd_client::EtcdClient;
-use crate::support::{EtcdEndpoint, LOOK_AGAIN, counted};
+use crate::support::{EtcdEndpoint, POLL_INTERVAL, counted};
 
 /// Time limit for one put, after which its outcome counts as unknown.
 const PUT_TIMEOUT: Duration = Duration::from_secs(6);
@@ -61,7 +61,7 @@ async fn write(
             None => match EtcdClient::try_connect(endpoint).await {
                 Ok(connected) => connected,
                 Err(_) => {
-                    tokio::time::sleep(LOOK_AGAIN).await;
+                    tokio::time::sleep(POLL_INTERVAL).await;
                     continue;
                 }
             },

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use revoada::client::{ClientOptions, Endpoint, FramedClient};
 
-use super::LOOK_AGAIN;
+use super::POLL_INTERVAL;
 
 /// See the module.
 pub struct Caller {
@@ -35,7 +35,7 @@ impl Caller {
         match FramedClient::connect(endpoint, self.waits).await {
             Ok(connection) => Some(connection),
             Err(_) => {
-                tokio::time::sleep(LOOK_AGAIN).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
                 None
             }
         }

@@ -53,8 +53,8 @@ pub const WRITES: &[Failpoint] = &[
     Failpoint::AfterApply,
 ];
 
-/// The time between two looks at a condition that is waited for.
-pub const LOOK_AGAIN: Duration = Duration::from_millis(20);
+/// The time between two checks of a condition that is waited for.
+pub const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// For anything that needs elections, replacements or restarts: they take about a second, and far longer on a machine
 /// that runs other tests besides.
 pub const PATIENCE: Duration = Duration::from_secs(30);
@@ -70,6 +70,6 @@ pub async fn until<T>(what: &str, limit: Duration, mut look: impl AsyncFnMut() -
                 "not within {limit:?}: {what}; last seen: {seen}"
             ),
         }
-        tokio::time::sleep(LOOK_AGAIN).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

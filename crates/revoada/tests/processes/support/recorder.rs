@@ -17,7 +17,7 @@ use revoada::core::resource::ResourceFormat;
 use revoada_sim::client_history::{self, ClientOperation, ClientOperationKind, ClientOperationOutcome};
 use tokio::task::JoinHandle;
 
-use super::LOOK_AGAIN;
+use super::POLL_INTERVAL;
 use super::caller::{Caller, counted};
 use super::cluster::config_map;
 use super::tools::{judged_by_porcupine, not_run};
@@ -198,7 +198,7 @@ impl Client {
             if self.ask(&client, asked).await {
                 caller.keep(client);
             } else {
-                tokio::time::sleep(LOOK_AGAIN).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
             if !pace.is_zero() {
                 tokio::time::sleep(pace).await;

@@ -34,8 +34,7 @@ const REQUEST_DOCUMENTS: usize = 500;
 /// The most bytes of documents in one request, at least one document: in JSON a byte may take six, and the native API
 /// takes 16 MiB.
 const REQUEST_BYTES: usize = 2 * 1024 * 1024;
-/// Time that an interrupted command waits for the answer to its last request, and then again for a look at what is
-/// stored.
+/// Time that an interrupted command waits for the answer to its last request, and then again to read what is stored.
 const LAST_ANSWER_LIMIT: Duration = Duration::from_secs(10);
 
 /// Creates or updates resources and jobs

@@ -101,7 +101,7 @@ fn purge(folder: &LocalClusterFolder) -> Result<(), CliError> {
     let failed = |error: &io::Error| CliError::file(format!("cannot delete {}", folder.root().display()), error);
     folder.remove_sockets();
     for path in [folder.nodes(), folder.forming()] {
-        gone(fs::remove_dir_all(&path)).map_err(|error| failed(&error))?;
+        ignore_missing(fs::remove_dir_all(&path)).map_err(|error| failed(&error))?;
     }
     for path in [
         folder.cluster_file(),
@@ -111,7 +111,7 @@ fn purge(folder: &LocalClusterFolder) -> Result<(), CliError> {
         folder.lock(),
         folder.record(),
     ] {
-        gone(fs::remove_file(&path)).map_err(|error| failed(&error))?;
+        ignore_missing(fs::remove_file(&path)).map_err(|error| failed(&error))?;
     }
     match fs::remove_dir(folder.root()) {
         Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => {
@@ -121,11 +121,11 @@ fn purge(folder: &LocalClusterFolder) -> Result<(), CliError> {
             ));
             Ok(())
         }
-        removed => gone(removed).map_err(|error| failed(&error)),
+        removed => ignore_missing(removed).map_err(|error| failed(&error)),
     }
 }
 
-fn gone(removed: io::Result<()>) -> io::Result<()> {
+fn ignore_missing(removed: io::Result<()>) -> io::Result<()> {
     match removed {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         removed => removed,

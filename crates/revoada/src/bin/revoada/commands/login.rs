@@ -196,7 +196,7 @@ fn log_engines_out(context: &CommandContext) -> CommandOutcome {
 
 /// Fetches the certificates of a node. In a new cluster it shows only its own until it has received the first CA.
 async fn greeting_of(url: &str, expected_ca: Option<&str>) -> Result<NodeGreeting, CliError> {
-    let deadline = Instant::now() + limits::HTTPS_AUTHORITY_WAIT_MAX;
+    let deadline = Instant::now() + limits::HTTPS_CA_WAIT_MAX;
     loop {
         let greeting = NodeGreeting::fetch(url, options()).await.map_err(|error| {
             CliError::from(error).hint("the URL is that of a node's HTTPS API: `http.listen` in its node.yaml")
@@ -208,7 +208,7 @@ async fn greeting_of(url: &str, expected_ca: Option<&str>) -> Result<NodeGreetin
         if is_complete || Instant::now() >= deadline {
             return Ok(greeting);
         }
-        tokio::time::sleep(limits::HTTPS_FIRST_LOOK).await;
+        tokio::time::sleep(limits::HTTPS_FIRST_CA_POLL).await;
     }
 }
 

@@ -27,7 +27,7 @@ const ANSWER_LIMIT: Duration = Duration::from_secs(20);
 /// Time limit for the cluster to record that an operator ended a failure, which needs a quorum.
 const EXCUSE_LIMIT: Duration = Duration::from_secs(5);
 /// Time limit for a node to leave new connections to others before it is paused.
-const ASIDE_LIMIT: Duration = Duration::from_millis(500);
+const STEP_ASIDE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Time limit for the cluster to record that a node's tasks are dead, which may need an election.
 const REPORT_LIMIT: Duration = Duration::from_secs(5);
 /// Pause before the next request.
@@ -117,7 +117,7 @@ pub async fn pause(context: &CommandContext, one: &LocalNodeArguments) -> Comman
     let process = running(&folder, &record, &one.node)?;
     let client = Client::new(Endpoint::socket(folder.control(&one.node)), options())?;
     // One that runs no Kubernetes, or does not answer, is paused all the same.
-    drop(tokio::time::timeout(ASIDE_LIMIT, client.step_aside()).await);
+    drop(tokio::time::timeout(STEP_ASIDE_TIMEOUT, client.step_aside()).await);
     process.signal(Signal::STOP)?;
     print_result(context, "paused", &one.node, process.pid())
 }

@@ -15,7 +15,7 @@ use crate::connect::{CommandContext, FoundLocalCluster};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 
 /// Polling interval for a log that is followed.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Prints the last lines of a component's log, or its whole newest file, and then follows it if requested.
 pub async fn run(context: &CommandContext, node: &str, program: &str, wanted: LogOptions) -> CommandOutcome {
@@ -53,7 +53,7 @@ pub async fn print_file(
         if !part.bytes.is_empty() {
             context.out.bytes(&part.bytes)?;
         } else if wanted.follow {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         } else {
             return Ok(CommandExit::Done);
         }

@@ -20,7 +20,7 @@ use crate::local::start::log_tail;
 use crate::node_client::{NodeProbeFailure, on_one_line, options};
 
 /// Time limit for a node to report why it could not start.
-const EXCUSE_LIMIT: Duration = Duration::from_secs(2);
+const START_ERROR_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time limit for reaching a backend that is another system, once the cluster is bootstrapped.
 const BACKEND_LIMIT: Duration = Duration::from_secs(10);
 /// Polling interval.
@@ -74,18 +74,18 @@ pub async fn wait(
                 false => "no write could be committed",
             };
             let message = format!("{what} within {} s", limit.as_secs());
-            let excuses = excuses(folder, &candidates).await;
-            return Err(not_ready(folder, record, message, [why, excuses].concat()));
+            let errors = start_errors(folder, &candidates).await;
+            return Err(not_ready(folder, record, message, [why, errors].concat()));
         }
         tokio::time::sleep(PAUSE).await;
     }
 }
 
 /// Returns the errors of the nodes that could not start or have exited. The nodes that wait for them do not know these.
-async fn excuses(folder: &LocalClusterFolder, candidates: &[CandidateNode]) -> Vec<String> {
+async fn start_errors(folder: &LocalClusterFolder, candidates: &[CandidateNode]) -> Vec<String> {
     let asked = candidates.iter().map(async |CandidateNode { name, endpoint }| {
         let client = Client::new(endpoint.clone(), options()).ok()?;
-        let answer = tokio::time::timeout(EXCUSE_LIMIT, client.status()).await.ok()?;
+        let answer = tokio::time::timeout(START_ERROR_TIMEOUT, client.status()).await.ok()?;
         let error = answer.err()?;
         let has_failed = has_not_booted(&error) || LocalNodeProcess::find(folder, name).is_none();
         has_failed.then(|| describe(folder, name, &error))

@@ -75,12 +75,12 @@ they are still there after an hour; --wait waits for them too."
 const REMOVED_WITHIN: Duration = Duration::from_secs(30);
 /// Time after which a command prints what it waits for.
 const SILENT_MAX: Duration = Duration::from_secs(3);
-/// Interval between two looks at its progress.
-const LOOK_AGAIN: Duration = Duration::from_millis(100);
+/// Interval between two checks of its progress.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Interval between two attempts to evict the Pods of a node.
-const ASK_AGAIN: Duration = Duration::from_secs(1);
+const EVICTION_INTERVAL: Duration = Duration::from_secs(1);
 /// Longest outage of the cluster's Kubernetes that a drain waits for: more than a new leader and new API servers take.
-const AWAY_MAX: Duration = Duration::from_secs(30);
+const OUTAGE_MAX: Duration = Duration::from_secs(30);
 
 /// Moves workloads off a node, and keeps it from being a voter
 #[derive(Debug, Args)]
@@ -117,7 +117,7 @@ pub async fn drain(context: &CommandContext, DrainArguments { of, keep_pods }: &
 async fn empty(context: &CommandContext, node: &str) -> Result<(), CliError> {
     let mut reported = PodsLeft::default();
     loop {
-        let left = patiently(context, async |client| client.empty_of_pods(node).await).await;
+        let left = with_retries(context, async |client| client.empty_of_pods(node).await).await;
         let left = left.map_err(|error| error.hint(KEEP_PODS))?;
         let Some(left) = left.filter(|left| !left.pods.is_empty()) else {
             return Ok(());
@@ -131,7 +131,7 @@ async fn empty(context: &CommandContext, node: &str) -> Result<(), CliError> {
             left.pods.iter().for_each(|pod| note(format!("waiting for {pod}")));
             reported = left;
         }
-        tokio::time::sleep(ASK_AGAIN).await;
+        tokio::time::sleep(EVICTION_INTERVAL).await;
     }
 }
 
@@ -139,17 +139,17 @@ const KEEP_PODS: &str = "--keep-pods leaves the Pods on the node";
 
 /// Sends a request to the Kubernetes of the cluster, and repeats it during a short outage; none if there is no
 /// Kubernetes.
-async fn patiently<T>(
+async fn with_retries<T>(
     context: &CommandContext,
     ask: impl AsyncFn(&Client) -> Result<T, ClientError>,
 ) -> Result<Option<T>, CliError> {
-    let deadline = Instant::now() + AWAY_MAX;
+    let deadline = Instant::now() + OUTAGE_MAX;
     loop {
         match context.call(&ask).await {
             Ok(answer) => return Ok(Some(answer)),
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             Err(error) if error.kind() == ErrorKind::Unavailable && Instant::now() < deadline => {
-                tokio::time::sleep(ASK_AGAIN).await;
+                tokio::time::sleep(EVICTION_INTERVAL).await;
             }
             Err(error) => return Err(error),
         }
@@ -165,7 +165,7 @@ pub async fn restore(context: &CommandContext, of: &OfNode) -> CommandOutcome {
             false => error,
         },
     )?;
-    let opened = patiently(context, async |client| client.open_for_pods(&of.node).await).await;
+    let opened = with_retries(context, async |client| client.open_for_pods(&of.node).await).await;
     let by_hand = || format!("`kubectl uncordon {}` allows Pods on the node again", of.node);
     opened.map_err(|error| error.hint(by_hand()))?;
     Ok(done)
@@ -185,7 +185,7 @@ pub async fn remove(context: &CommandContext, RemovedNode { node, yes }: &Remove
     let mut granted = context.call(asked).await.map_err(with_name_hint)?;
     let deadline = Instant::now() + REMOVED_WITHIN;
     while !granted.done && Instant::now() < deadline {
-        tokio::time::sleep(LOOK_AGAIN).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         granted.done = match context.call(async |client| client.status().await).await {
             Ok(status) => status.nodes.iter().all(|seen| seen.name != granted.node),
             // The node that answered is the one that was removed, and has stopped.

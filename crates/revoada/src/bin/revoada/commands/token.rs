@@ -18,7 +18,7 @@ use crate::output::printable;
 use crate::output::{TextTable, note};
 
 /// Difference between the clocks of the node and this machine from which `token create` warns.
-const CLOCK_SKEW_MS_MAX: u64 = 5 * 60 * 1000;
+const EXPIRY_SKEW_MS_MAX: u64 = 5 * 60 * 1000;
 /// Length of the token of `operator`.
 const OPERATOR_TOKEN_CHARS: usize = 64;
 
@@ -159,7 +159,7 @@ async fn create(context: &CommandContext, creation: &TokenCreation) -> Result<()
         describe_roles(&created.roles),
         listed.expires_ms.map_or("never".to_owned(), time)
     ));
-    if listed.expires_ms.is_some() && revoada::system::clock()().abs_diff(listed.created_ms) > CLOCK_SKEW_MS_MAX {
+    if listed.expires_ms.is_some() && revoada::system::clock()().abs_diff(listed.created_ms) > EXPIRY_SKEW_MS_MAX {
         note(format!(
             "warning: the expiry counts from {} by the node's clock, which differs from this machine's",
             time(listed.created_ms)

@@ -48,7 +48,7 @@ const FACES: &str = "use --api pure-raft, etcd, kubernetes, nomad, systemd or ba
 /// Time limit for the cluster to accept the first write.
 const READY_LIMIT: Duration = Duration::from_secs(60);
 /// Interval at which a foreground `up` refreshes the status.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Starts or resumes a cluster on this machine
 #[derive(Debug, Args)]
@@ -542,7 +542,7 @@ async fn foreground(
         }
         live.show(Ok(status))?;
         loop {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             for ended in ended(children) {
                 // The table is redrawn in place, so the message goes below it.
                 if live.is_terminal() {

@@ -2,7 +2,7 @@
 //!
 //! A pid alone says little: it may belong to another process by now. So the process is held by a pidfd first and
 //! checked second, and signals go to the pidfd: the process that was checked is the one that is signalled. Rejected:
-//! `kill(pid)` after a look at `/proc`, between which the pid may change hands.
+//! `kill(pid)` after a check of `/proc`, between which the pid may change hands.
 
 use std::ffi::OsStr;
 use std::fs;

@@ -16,7 +16,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 use tonic::Request;
 
 use super::asking::revision;
-use crate::support::{EtcdEndpoint, LOOK_AGAIN};
+use crate::support::{EtcdEndpoint, POLL_INTERVAL};
 
 /// Interval between a watcher's requests for its progress.
 const ASK_AGAIN: Duration = Duration::from_millis(50);
@@ -86,7 +86,7 @@ impl Watcher {
         while !self.knows_all() {
             self.watch(place).await;
             place = (place + 1) % self.endpoints.len();
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         self.reported
     }

@@ -19,7 +19,7 @@ use revoada_sim::history::{
 use tonic::Status;
 
 use super::asking::{limited, op, outcome_of, put, range, revision, shown};
-use crate::support::{Chance, Channel, EtcdEndpoint, LOOK_AGAIN};
+use crate::support::{Chance, Channel, EtcdEndpoint, POLL_INTERVAL};
 
 /// Number of registers in use at a time, and the number of operations after which new ones replace them: the search for
 /// an order takes longer, the longer the history of a register is.
@@ -118,7 +118,7 @@ impl Writer {
             if self.ask(&session, asked).await {
                 kept = Some(session);
             } else {
-                tokio::time::sleep(LOOK_AGAIN).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
         self.reported
@@ -128,7 +128,7 @@ impl Writer {
         self.turn += 1;
         let place = self.turn % self.endpoints.len();
         let Ok(channel) = self.endpoints[place].connect().await else {
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             return None;
         };
         let number = self.shared.sessions.fetch_add(1, Ordering::SeqCst) as u64;

@@ -38,7 +38,7 @@ const POLL_EVERY: Duration = Duration::from_millis(10);
 /// Time limit for a round, until the cluster is fully redundant again.
 const ROUND_LIMIT: Duration = Duration::from_secs(60);
 /// Time for which the writers run undisturbed, before the first round and after the last.
-const CALM: Duration = Duration::from_millis(500);
+const UNDISTURBED: Duration = Duration::from_millis(500);
 /// Page size for reading the written resources back.
 const PAGE_ITEMS: usize = 1_000;
 
@@ -106,7 +106,7 @@ pub async fn run(context: &CommandContext, arguments: &DrillArguments) -> Comman
         is_interrupted: AtomicBool::new(false),
     };
     drill.forget_removed().await?;
-    let before = drill.whole(&[]).await?;
+    let before = drill.wait_until_redundant(&[]).await?;
     if drill.kind != DrillKind::KillAll {
         drill.victim(&before, &[])?;
     }
@@ -173,7 +173,7 @@ impl RunningDrill<'_> {
                 .warn(&format!("cannot clean up after the drill: {}", error.failure.message));
         }
         let rounds = rounds?;
-        self.whole(&[]).await?;
+        self.wait_until_redundant(&[]).await?;
         let promotions = self.promotions().await?.saturating_sub(promotions_before);
         let found = self.read_back(writers.run()).await?;
         let lost = acknowledged.iter().filter(|name| found.get(*name) != Some(&true));
@@ -219,9 +219,9 @@ impl RunningDrill<'_> {
 
     async fn rounds(&self, writers: &DrillWriters, times: u32) -> Result<Vec<DrillRound>, CliError> {
         let mut rounds = Vec::new();
-        tokio::time::sleep(CALM).await;
+        tokio::time::sleep(UNDISTURBED).await;
         for number in 0..times {
-            let before = self.whole(&[]).await?;
+            let before = self.wait_until_redundant(&[]).await?;
             if self.is_interrupted.load(Ordering::Relaxed) {
                 break;
             }
@@ -232,8 +232,8 @@ impl RunningDrill<'_> {
             note(format!("{}/{times}: {round}", number + 1));
             rounds.push(round);
         }
-        self.whole(&[]).await?;
-        tokio::time::sleep(CALM).await;
+        self.wait_until_redundant(&[]).await?;
+        tokio::time::sleep(UNDISTURBED).await;
         Ok(rounds)
     }
 
@@ -265,7 +265,7 @@ impl RunningDrill<'_> {
                 let gap = writers.gap(began, ROUND_LIMIT).await;
                 gap.ok_or_else(|| self.missed("no write was acknowledged", began))?;
             }
-            self.bring_back(&victim, &process, pause).await?;
+            self.resume_or_restart(&victim, &process, pause).await?;
             back = Some(());
         }
         let others = [victim.as_str()];
@@ -276,7 +276,7 @@ impl RunningDrill<'_> {
         let gap = writers.gap(began, ROUND_LIMIT).await;
         let gap = gap.ok_or_else(|| self.missed("no write was acknowledged", began))?;
         if back.is_none() {
-            self.bring_back(&victim, &process, pause).await?;
+            self.resume_or_restart(&victim, &process, pause).await?;
         }
         let voters_before: Vec<&str> = voters(before);
         let promoted = voters(&after).into_iter().find(|name| !voters_before.contains(name));
@@ -312,7 +312,7 @@ impl RunningDrill<'_> {
         })
     }
 
-    async fn bring_back(&self, name: &str, process: &LocalNodeProcess, paused: bool) -> Result<(), CliError> {
+    async fn resume_or_restart(&self, name: &str, process: &LocalNodeProcess, paused: bool) -> Result<(), CliError> {
         if paused {
             process.signal(Signal::CONT)?;
         } else {
@@ -339,7 +339,7 @@ impl RunningDrill<'_> {
         for node in &self.record.nodes {
             start::start(&self.folder, &self.record, node)?;
         }
-        self.whole(&[]).await?;
+        self.wait_until_redundant(&[]).await?;
         let redundancy = began.elapsed();
         let gap = writers.gap(began, ROUND_LIMIT).await;
         let gap = gap.ok_or_else(|| self.missed("no write was acknowledged", began))?;
@@ -359,7 +359,7 @@ impl RunningDrill<'_> {
     }
 
     /// Waits until the cluster has its declared voters and every node is alive.
-    async fn whole(&self, left_out: &[&str]) -> Result<ClusterStatus, CliError> {
+    async fn wait_until_redundant(&self, left_out: &[&str]) -> Result<ClusterStatus, CliError> {
         let is_whole = |status: &ClusterStatus| {
             has_declared_voters(status)
                 && status.cluster.leader.is_some()

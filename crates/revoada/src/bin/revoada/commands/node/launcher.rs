@@ -33,7 +33,7 @@ const THIS_PROGRAM: &str = "/proc/self/exe";
 /// The exit code by which a node tells its parent that it has chosen another program.
 pub const EXIT_SWITCH: u8 = 75;
 /// The exit code by which it tells its parent that it was asked to stop. Any broken program may exit with 0.
-pub const EXIT_ASKED: u8 = 76;
+pub const EXIT_STOP_REQUESTED: u8 = 76;
 
 /// The task of a process that a launcher starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -254,7 +254,7 @@ impl NodeLauncher {
     pub fn finish(&self, is_final: bool) -> CommandOutcome {
         match (self.restart.is_cancelled() && !is_final, self.is_child()) {
             (false, false) => Ok(CommandExit::Done),
-            (false, true) => Ok(CommandExit::Code(EXIT_ASKED)),
+            (false, true) => Ok(CommandExit::Code(EXIT_STOP_REQUESTED)),
             (true, true) => Ok(CommandExit::Code(EXIT_SWITCH)),
             // A new image frees the node's memory and threads.
             (true, false) => {
@@ -285,7 +285,7 @@ mod tests {
         assert_eq!(serde_json::from_str::<LaunchNote>(&text).unwrap(), note);
         assert_eq!(serde_json::to_string(&LaunchStep::Serve).unwrap(), r#""serve""#);
         assert_eq!((NOTE, INSTALLED), ("REVOADA_LAUNCH", "REVOADA_LAUNCH_INSTALLED"));
-        assert_eq!((EXIT_SWITCH, EXIT_ASKED), (75, 76));
+        assert_eq!((EXIT_SWITCH, EXIT_STOP_REQUESTED), (75, 76));
     }
 
     #[test]

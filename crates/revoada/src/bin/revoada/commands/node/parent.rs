@@ -1,7 +1,7 @@
 //! The parent of a node that has switched programs: it starts each choice, and goes back if one fails its trial.
 //!
-//! It counts looks instead of time, so a machine that was suspended fails no trial. Outside a trial it only passes signals
-//! and the exit code on. Rejected: restarting the node after other failures too, which is the task of systemd.
+//! It counts checks instead of time, so a machine that was suspended fails no trial. Outside a trial it only passes
+//! signals and the exit code on. Rejected: restarting the node after other failures too, which is the task of systemd.
 
 use std::fs;
 use std::io;
@@ -13,11 +13,11 @@ use revoada_store::locked_file::{LockRefusal, LockedFile};
 use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, kill_process};
 use tokio::signal::unix::{self, SignalKind, signal};
 
-use super::launcher::{EXIT_ASKED, EXIT_SWITCH, LaunchStep, NodeLauncher, already_runs};
+use super::launcher::{EXIT_STOP_REQUESTED, EXIT_SWITCH, LaunchStep, NodeLauncher, already_runs};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 
-/// The interval at which the parent looks at a program on trial.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+/// The interval at which the parent checks a program on trial.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Stores a choice. A full disk must not keep a node from going back, so a failure is only logged.
 pub fn store(programs: &ProgramFolder, choice: &ProgramChoice) -> bool {
@@ -54,7 +54,7 @@ pub async fn run(launcher: &NodeLauncher) -> CommandOutcome {
         let mut trial = (choice.stage == ChoiceStage::Trying).then(|| ProgramTrial::of(&choice));
         let status = signals.wait(child.map_err(failed)?, programs, &mut trial).await;
         let has_code = |code: u8| status.exit_status() == Some(code.into());
-        if signals.is_stopping || has_code(EXIT_ASKED) {
+        if signals.is_stopping || has_code(EXIT_STOP_REQUESTED) {
             return Ok(exit_of(status));
         }
         let stored = programs.choice();
@@ -102,7 +102,7 @@ fn describe(status: WaitStatus) -> String {
 /// Returns the node's exit code as a shell would.
 fn exit_of(status: WaitStatus) -> CommandExit {
     let code = match (status.exit_status(), status.terminating_signal()) {
-        (Some(code), _) if [EXIT_ASKED, EXIT_SWITCH].map(i32::from).contains(&code) => 0,
+        (Some(code), _) if [EXIT_STOP_REQUESTED, EXIT_SWITCH].map(i32::from).contains(&code) => 0,
         (Some(code), _) => code,
         (_, Some(signal)) if signal == Signal::TERM.as_raw() => 0,
         (_, signal) => 128 + signal.unwrap_or(0),
@@ -131,10 +131,10 @@ impl ProgramTrial {
         }
     }
 
-    /// Notes the heartbeat at one look. Returns true if the program has failed.
-    fn look(&mut self, heartbeat: Vec<u8>) -> bool {
-        self.age += LOOK_EVERY;
-        self.silence += LOOK_EVERY;
+    /// Notes the heartbeat at one check. Returns true if the program has failed.
+    fn check(&mut self, heartbeat: Vec<u8>) -> bool {
+        self.age += POLL_INTERVAL;
+        self.silence += POLL_INTERVAL;
         if self.heartbeat.as_ref().is_some_and(|before| *before != heartbeat) {
             self.silence = Duration::ZERO;
         }
@@ -184,7 +184,7 @@ impl ParentSignals {
                 _ = self.child.recv() => continue,
                 _ = self.interrupt.recv() => true,
                 _ = self.terminate.recv() => true,
-                () = tokio::time::sleep(LOOK_EVERY), if is_judged => false,
+                () = tokio::time::sleep(POLL_INTERVAL), if is_judged => false,
             };
             if is_asked {
                 self.is_stopping = true;
@@ -195,7 +195,7 @@ impl ParentSignals {
             {
                 *trial = None;
             } else if let Some(trial) = trial
-                && trial.look(fs::read(programs.heartbeat()).unwrap_or_default())
+                && trial.check(fs::read(programs.heartbeat()).unwrap_or_default())
             {
                 send(Signal::KILL);
             }
@@ -207,7 +207,7 @@ impl ParentSignals {
 mod tests {
     use super::*;
 
-    /// Returns the verdict on a program on trial for a minute, whose heartbeat ends after so many looks.
+    /// Returns the verdict on a program on trial for a minute, whose heartbeat ends after so many checks.
     fn verdict(beats: u32) -> (u64, String) {
         let mut trial = ProgramTrial {
             length: Duration::from_secs(60),
@@ -216,7 +216,7 @@ mod tests {
             silence: Duration::ZERO,
             verdict: None,
         };
-        assert!((0..10_000).any(|look: u32| trial.look(look.min(beats).to_le_bytes().to_vec())));
+        assert!((0..10_000).any(|poll: u32| trial.check(poll.min(beats).to_le_bytes().to_vec())));
         (trial.age.as_secs(), trial.verdict.unwrap())
     }
 

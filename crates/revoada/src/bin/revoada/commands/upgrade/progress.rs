@@ -170,7 +170,7 @@ pub struct RolloutReporter {
     phase: Option<RolloutPhase>,
     held_up: Option<String>,
     nodes: BTreeMap<String, &'static str>,
-    /// The nodes that were up at some look. One that restarts, or whose leader does, is down for a moment.
+    /// The nodes that were up at some check. One that restarts, or whose leader does, is down for a moment.
     were_up: BTreeSet<String>,
 }
 

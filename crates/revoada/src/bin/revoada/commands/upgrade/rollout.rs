@@ -26,8 +26,8 @@ use crate::connect::{CommandContext, RespondingNode};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::output::{note, printable};
 
-/// The pause between two looks at a rollout.
-const LOOK_EVERY: Duration = Duration::from_millis(300);
+/// The pause between two checks of a rollout.
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// The time for which the cluster may be unreachable, on top of the time that a hanging node needs to go back.
 const OUTAGE_MAX: Duration = Duration::from_secs(60);
 
@@ -223,7 +223,7 @@ async fn follow(context: &CommandContext, first: Value, detach: bool, wanted: Ro
                 break;
             }
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         match context.call(async |client| client.rollout().await).await {
             Ok(newer) => {
                 let newer = parse(newer)?.filter(|newer| newer.id == status.id);

@@ -1,10 +1,10 @@
 //! Machines that are not members yet: a request to join, its answer, and the check that a member reaches them.
 //!
-//! A newcomer has a key but no cluster, so there is no hello to exchange and no gate that could admit it. It has a protocol
-//! of its own, with one request and one answer, and reaches nothing else. A member that is asked connects back with the
-//! same protocol, sends nothing, and closes the connection: the handshake has verified that the newcomer listens at its
-//! address. Rejected: an HTTP endpoint for joining. It would need a certificate that the newcomer can verify, and the
-//! keys of the nodes are one already.
+//! A joiner has a key but no cluster, so there is no hello to exchange and no gate that could admit it. It has a
+//! protocol of its own, with one request and one answer, and reaches nothing else. A member that is asked connects back
+//! with the same protocol, sends nothing, and closes the connection: the handshake has verified that the joiner listens
+//! at its address. Rejected: an HTTP endpoint for joining. It would need a certificate that the joiner can verify, and
+//! the keys of the nodes are one already.
 
 use std::io;
 use std::net::SocketAddr;
@@ -27,7 +27,7 @@ pub type ChannelBinding = [u8; 32];
 
 /// A machine that asks to join.
 #[derive(Debug, Clone)]
-pub struct NewcomerRequest {
+pub struct JoinerRequest {
     /// Its key, verified by the handshake.
     pub key: NodeId,
     /// Its address according to the socket; the port is that of the connection.
@@ -38,12 +38,12 @@ pub struct NewcomerRequest {
     pub body: Bytes,
 }
 
-/// Answers newcomers.
-pub type JoinHandler = Arc<dyn Fn(NewcomerRequest) -> BoxFuture<'static, Bytes> + Send + Sync>;
+/// Answers joining machines.
+pub type JoinHandler = Arc<dyn Fn(JoinerRequest) -> BoxFuture<'static, Bytes> + Send + Sync>;
 
-/// A newcomer whose request has been read.
-pub(super) struct WaitingNewcomer<F> {
-    pub request: NewcomerRequest,
+/// A joiner whose request has been read.
+pub(super) struct WaitingJoiner<F> {
+    pub request: JoinerRequest,
     pub frames: F,
 }
 
@@ -62,17 +62,17 @@ impl<R: Runtime> NodeTransport<R> {
         *self.join_handler.lock() = Some(join_handler);
     }
 
-    /// Reads the request of a newcomer. A member that only checks that this node listens sends none.
-    pub(super) async fn read_newcomer(
+    /// Reads the request of a joiner. A member that only checks that this node listens sends none.
+    pub(super) async fn read_joiner(
         &self,
         key: NodeId,
         address: SocketAddr,
         mut frames: <R::Wire as NodeWire>::Frames,
-    ) -> io::Result<WaitingNewcomer<FramesOf<R>>> {
+    ) -> io::Result<WaitingJoiner<FramesOf<R>>> {
         let binding = frames.binding()?;
         frames.allow(limits::JOIN_REQUEST_BYTES_MAX);
         let body = next_frame(&mut frames).await?.freeze();
-        let request = NewcomerRequest {
+        let request = JoinerRequest {
             key,
             address,
             binding,
@@ -80,12 +80,12 @@ impl<R: Runtime> NodeTransport<R> {
         };
         // Anybody can make a new key, so none gets counters of its own.
         let frames = CountedFrames::new(frames, Arc::default());
-        Ok(WaitingNewcomer { request, frames })
+        Ok(WaitingJoiner { request, frames })
     }
 
-    /// Answers a newcomer.
-    pub(super) async fn answer_newcomer(&self, newcomer: WaitingNewcomer<FramesOf<R>>) {
-        let WaitingNewcomer { request, mut frames } = newcomer;
+    /// Answers a joiner.
+    pub(super) async fn answer_joiner(&self, joiner: WaitingJoiner<FramesOf<R>>) {
+        let WaitingJoiner { request, mut frames } = joiner;
         let Some(join_handler) = self.join_handler.lock().clone() else {
             return;
         };
@@ -94,7 +94,7 @@ impl<R: Runtime> NodeTransport<R> {
         let answer = async {
             let answer = join_handler(request).await;
             frames.send(answer).await?;
-            // Waits until the newcomer has read it and closes the connection.
+            // Waits until the joiner has read it and closes the connection.
             drop(next_frame(&mut frames).await);
             io::Result::Ok(())
         };
@@ -138,12 +138,12 @@ impl<R: Runtime> NodeTransport<R> {
         }
     }
 
-    /// Checks that the holder of the key `newcomer` listens on `address`.
+    /// Checks that the holder of the key `joiner` listens on `address`.
     ///
     /// # Errors
     /// [`NodeConnectError`].
-    pub async fn check_reachable(&self, address: SocketAddr, newcomer: NodeId) -> Result<(), NodeConnectError> {
-        self.greet_for_join(address, Some(newcomer)).await.map(drop)
+    pub async fn check_reachable(&self, address: SocketAddr, joiner: NodeId) -> Result<(), NodeConnectError> {
+        self.greet_for_join(address, Some(joiner)).await.map(drop)
     }
 
     async fn greet_for_join(
@@ -151,7 +151,7 @@ impl<R: Runtime> NodeTransport<R> {
         address: SocketAddr,
         expected: Option<NodeId>,
     ) -> Result<SecuredConnection<<R::Wire as NodeWire>::Frames>, NodeConnectError> {
-        let limit = Duration::from_millis(limits::JOIN_KNOCK_MS_MAX);
+        let limit = Duration::from_millis(limits::JOIN_PROBE_MS_MAX);
         let late = || io::Error::new(io::ErrorKind::TimedOut, format!("no answer within {limit:?}"));
         let unreachable = |source| NodeConnectError::Unreachable { address, source };
         let failed = |source| NodeConnectError::Handshake { address, source };

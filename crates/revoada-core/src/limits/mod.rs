@@ -2,6 +2,11 @@
 
 use std::time::Duration;
 
+mod former;
+
+#[allow(deprecated, reason = "released programs import them from here")]
+pub use former::*;
+
 /// The largest document of one resource, in bytes; larger ones are refused before they are parsed.
 /// The same as etcd's default request limit and Kubernetes' object limit.
 pub const DOCUMENT_BYTES_MAX: usize = 1_572_864;
@@ -50,7 +55,7 @@ pub const APPEND_BYTES_PER_SECOND_MIN: u64 = 1 << 20;
 /// bytes in flight may take.
 pub const APPEND_SILENCE_MS_MAX: u64 = 1_000;
 /// Interval at which an append stream without a response checks if its follower has moved, in milliseconds.
-pub const APPEND_LOOK_MS: u64 = 100;
+pub const APPEND_POLL_MS: u64 = 100;
 /// Maximum size of the entries of one append, in bytes; a single larger entry is sent alone.
 pub const APPEND_BYTES_MAX: u64 = 4 << 20;
 /// The size of one chunk of a checkpoint that is sent to another node, in bytes.
@@ -151,7 +156,7 @@ pub const RETRY_PAUSE_MS: u64 = 10;
 /// The longest pause between two attempts, in milliseconds; each pause is twice as long as the previous one.
 pub const RETRY_PAUSE_MS_MAX: u64 = 160;
 /// Interval at which a node that connects to another one checks if that one has moved, in milliseconds.
-pub const MOVED_LOOK_MS: u64 = 20;
+pub const MOVED_POLL_MS: u64 = 20;
 /// Timeout for connecting to the leader, in milliseconds.
 pub const CONNECT_MS_MAX: u64 = 500;
 /// The longest round trip between two nodes for which timeouts allow, in milliseconds: around the earth, with detours.
@@ -164,9 +169,9 @@ pub const MOVED_SILENCE_MS: u64 = 300;
 /// Time that the connections from a node's old address have to finish their calls, in milliseconds.
 pub const MOVED_LINKS_MS: u64 = 1_000;
 /// Number of times that a process announces its address above a higher announcement of its own key.
-pub const ADDRESS_OUTDONE_MAX: u32 = 8;
+pub const ADDRESS_OVERRIDES_MAX: u32 = 8;
 /// Interval at which a node finds out under which address others reach it, in milliseconds.
-pub const ADDRESS_LOOK_MS: u64 = 100;
+pub const ADDRESS_POLL_MS: u64 = 100;
 /// Port of the datagram socket by which a node asks the kernel for a route; nothing is sent to it (RFC 863).
 pub const ROUTE_PORT: u16 = 9;
 /// Timeout for resolving the host name of a seed, in milliseconds.
@@ -213,7 +218,7 @@ pub const CLIENT_HELLO_POLL_MS: u64 = 5;
 /// requires five seconds from the first connection, which comes before a node learns of another one by gossip.
 pub const MEMBER_HEALTHY_MS: u64 = 4_500;
 /// Interval at which a member checks that it has not been removed, in milliseconds.
-pub const ROSTER_LOOK_MS: u64 = 250;
+pub const ROSTER_POLL_MS: u64 = 250;
 /// The longest time that a removed member waits to leave the Raft membership before it exits, in milliseconds.
 pub const REMOVED_MS_MAX: u64 = 5_000;
 /// Maximum number of node records of a cluster, those of evicted nodes included. Where a cluster has that many, a node that
@@ -243,30 +248,30 @@ pub const JOIN_TOKEN_VALID: Duration = Duration::from_secs(3_600);
 pub const JOIN_TOKEN_VALID_MAX: Duration = Duration::from_secs(30 * 86_400);
 /// Time without a message from a node after which a new machine may replace it, if gossip has not reported that node as
 /// dead. A running node connects to a new leader much sooner.
-pub const REPLACED_UNHEARD: Duration = Duration::from_secs(10);
+pub const REPLACEMENT_SILENCE_MIN: Duration = Duration::from_secs(10);
 /// Time for which an expired permit is kept, so that the machine that presents it learns that it has expired.
 pub const JOIN_PERMIT_KEPT_MS: u64 = 86_400_000;
 /// Difference between the clocks of a cluster and of a machine up to which the machine may join, in milliseconds.
-pub const JOIN_CLOCK_APART_MS_MAX: u64 = 300_000;
+pub const JOIN_CLOCK_SKEW_MS_MAX: u64 = 300_000;
 /// The largest message of a machine that joins, in bytes.
 pub const JOIN_REQUEST_BYTES_MAX: usize = 16 << 10;
 /// The largest answer to it, which contains the cluster file and all members, in bytes.
 pub const JOIN_ANSWER_BYTES_MAX: usize = 4 << 20;
 /// Timeout for the connection with which a node checks that it reaches a machine that joins, in milliseconds.
-pub const JOIN_KNOCK_MS_MAX: u64 = 3_000;
+pub const JOIN_PROBE_MS_MAX: u64 = 3_000;
 /// Timeout for the answer to a machine that joins, in milliseconds.
 pub const JOIN_ANSWER_MS_MAX: u64 = 20_000;
 /// Interval at which a node that does not replicate the log compares its list of members with others, in milliseconds.
-pub const DIRECTORY_LOOK_MS: u64 = 500;
+pub const DIRECTORY_POLL_MS: u64 = 500;
 /// Interval at which the leader checks whether a removed node has the secret that signs logins, in milliseconds.
-pub const LOGIN_SECRET_LOOK_MS: u64 = 500;
+pub const LOGIN_SECRET_POLL_MS: u64 = 500;
 /// Validity of the CA of the HTTPS API.
-pub const HTTPS_AUTHORITY_VALID: Duration = Duration::from_secs(10 * 365 * 86_400);
+pub const HTTPS_CA_VALID: Duration = Duration::from_secs(10 * 365 * 86_400);
 /// Remaining validity at which the cluster replaces that CA.
-pub const HTTPS_AUTHORITY_REPLACED: Duration = Duration::from_secs(2 * 365 * 86_400);
+pub const HTTPS_CA_ROTATE_BEFORE: Duration = Duration::from_secs(2 * 365 * 86_400);
 /// Number of former CAs by which clients can still verify a node. Each adds an intermediate certificate to the node's own,
 /// and webpki accepts six.
-pub const HTTPS_FORMER_AUTHORITIES_MAX: usize = 5;
+pub const HTTPS_FORMER_CAS_MAX: usize = 5;
 /// Validity of a node's certificate for the HTTPS API.
 pub const HTTPS_CERTIFICATE_VALID: Duration = Duration::from_secs(365 * 86_400);
 /// Time before its issue from which on that certificate is valid, because clocks differ.
@@ -276,15 +281,15 @@ pub const HTTPS_CERTIFICATE_RENEWED: Duration = Duration::from_secs(86_400);
 /// Number of interface addresses in that certificate. A machine with Kubernetes may have one for each Service.
 pub const HTTPS_INTERFACE_ADDRESSES_MAX: usize = 64;
 /// Interval at which a node looks for another CA in its state, and for another announced address.
-pub const HTTPS_LOOK: Duration = Duration::from_millis(500);
+pub const HTTPS_POLL: Duration = Duration::from_millis(500);
 /// Interval at which a node that has no CA yet looks for the first one.
-pub const HTTPS_FIRST_LOOK: Duration = Duration::from_millis(100);
+pub const HTTPS_FIRST_CA_POLL: Duration = Duration::from_millis(100);
 /// Time after its start for which a node waits for the first CA.
-pub const HTTPS_FIRST_AWAITED: Duration = Duration::from_secs(30);
+pub const HTTPS_FIRST_CA_TIMEOUT: Duration = Duration::from_secs(30);
 /// Interval at which a node asks the leader for the CA, and reads its host name and the addresses of its interfaces.
 pub const HTTPS_REFRESH: Duration = Duration::from_secs(5);
 /// The longest time for which a login waits for the first CA, and a rotation for the leader.
-pub const HTTPS_AUTHORITY_WAIT_MAX: Duration = Duration::from_secs(5);
+pub const HTTPS_CA_WAIT_MAX: Duration = Duration::from_secs(5);
 /// The longest time for a node to report its certificate.
 pub const HTTPS_REPORT_MAX: Duration = Duration::from_millis(1_500);
 /// Number of nodes that are asked for their certificates at once.
@@ -313,7 +318,7 @@ pub const ENTRIES_KEPT_BEHIND_CHECKPOINT: u64 = 2_000;
 /// Back-off of a leader from an unreachable follower, in openraft's notation: it doubles up to the last value.
 pub const RAFT_BACKOFF: &str = "20ms 40ms ...200ms";
 /// The longest time that a write looks for a leader before it fails, in milliseconds.
-pub const WRITE_PATIENCE_MS: u64 = 5_000;
+pub const WRITE_TIMEOUT_MS: u64 = 5_000;
 /// The log must have grown by this many bytes before a checkpoint is written.
 pub const CHECKPOINT_LOG_BYTES_MIN: u64 = 16 << 20;
 /// A checkpoint is written at the latest when the log has grown by the size of the state and this many bytes.
@@ -373,26 +378,11 @@ pub const BOOTSTRAP_PAUSE_MS_MAX: u64 = 1_000;
 pub const BOOTSTRAP_UNCONFIRMED_PAUSE_MS_MAX: u64 = 150;
 /// Time that an initial member that could vote already waits for more initial members than a majority, in milliseconds;
 /// they confirm the identity of its disk to members that start later.
-pub const BOOTSTRAP_PATIENCE_MS: u64 = 5_000;
+pub const BOOTSTRAP_GRACE_MS: u64 = 5_000;
 /// The longest pause between two such attempts while another node refuses this one, in milliseconds.
 pub const BOOTSTRAP_REFUSED_PAUSE_MS_MAX: u64 = 2_000;
-/// The former name of [`BOOTSTRAP_PAUSE_MS`].
-#[deprecated(since = "0.7.0", note = "use `BOOTSTRAP_PAUSE_MS`")]
-pub const FORMATION_PAUSE_MS: u64 = BOOTSTRAP_PAUSE_MS;
-/// The former name of [`BOOTSTRAP_PAUSE_MS_MAX`].
-#[deprecated(since = "0.7.0", note = "use `BOOTSTRAP_PAUSE_MS_MAX`")]
-pub const FORMATION_PAUSE_MS_MAX: u64 = BOOTSTRAP_PAUSE_MS_MAX;
-/// The former name of [`BOOTSTRAP_UNCONFIRMED_PAUSE_MS_MAX`].
-#[deprecated(since = "0.7.0", note = "use `BOOTSTRAP_UNCONFIRMED_PAUSE_MS_MAX`")]
-pub const FORMATION_UNVOUCHED_PAUSE_MS_MAX: u64 = BOOTSTRAP_UNCONFIRMED_PAUSE_MS_MAX;
-/// The former name of [`BOOTSTRAP_PATIENCE_MS`].
-#[deprecated(since = "0.7.0", note = "use `BOOTSTRAP_PATIENCE_MS`")]
-pub const FORMATION_PATIENCE_MS: u64 = BOOTSTRAP_PATIENCE_MS;
-/// The former name of [`BOOTSTRAP_REFUSED_PAUSE_MS_MAX`].
-#[deprecated(since = "0.7.0", note = "use `BOOTSTRAP_REFUSED_PAUSE_MS_MAX`")]
-pub const FORMATION_REFUSED_PAUSE_MS_MAX: u64 = BOOTSTRAP_REFUSED_PAUSE_MS_MAX;
 /// Least time after its own start at which a node considers another one dead that never sent it anything, in milliseconds.
-pub const UNHEARD_MS_MAX: u64 = 3_000;
+pub const FIRST_CONTACT_GRACE_MS: u64 = 3_000;
 /// Maximum number of log entries that a node may lack to count as caught up.
 pub const CAUGHT_UP_LAG_MAX: u64 = 99;
 /// Maximum number of successive plans of a leader in one tick.
@@ -402,7 +392,7 @@ pub const ACKNOWLEDGES_MS_MAX: u64 = 1_000;
 /// Timeout for a change of the Raft membership, in milliseconds; then the leader plans again.
 pub const MEMBERSHIP_CHANGE_MS_MAX: u64 = 3_000;
 /// Maximum number of leases that a leader expires in one tick.
-pub const LEASES_ENDED_PER_TICK_MAX: usize = 1_024;
+pub const LEASES_EXPIRED_PER_TICK_MAX: usize = 1_024;
 /// Size of the older versions and events in the keyspace above which the leader compacts, in bytes.
 pub const HISTORY_BYTES_MAX: u64 = 64 << 20;
 /// Number of events in the keyspace above which the leader compacts.
@@ -422,7 +412,7 @@ pub const QUORUM_SILENCE_MS_MAX: u64 = 2_000;
 /// Time for which a node relies on its last check that its state is kept up to date, in milliseconds.
 pub const CURRENT_STATE_MS: u64 = 250;
 /// Interval at which a watcher on a node without news checks that the node still receives the log, in milliseconds.
-pub const LEFT_OUT_LOOK_MS: u64 = 3_000;
+pub const REPLICATION_POLL_MS: u64 = 3_000;
 /// Timeout for a request that is forwarded to the leader, in milliseconds.
 pub const ROLE_REQUEST_MS_MAX: u64 = 10_000;
 /// The longest time that the leader retries a request whose obstacle passes by itself (nodes that it has not heard from
@@ -457,14 +447,14 @@ pub const HTTP2_CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
 /// Idle time after which an HTTP/2 connection is pinged, and the timeout of the ping, in milliseconds.
 pub const HTTP2_PING_MS: u64 = 20_000;
 /// The longest time that a node that stops waits for a connection to close, in milliseconds.
-pub const GOODBYE_MS_MAX: u64 = 1_000;
+pub const CONNECTION_CLOSE_MS_MAX: u64 = 1_000;
 /// Number of gossip rounds without a message after which a node may be declared dead.
 pub const SILENT_ROUNDS_MIN: u32 = 5;
 /// Number of Raft's heartbeat intervals without a message after which a node may count as unreachable.
 pub const SILENT_HEARTBEATS_MIN: u32 = 3;
 /// Difference between two nodes' clocks above which a warning is shown, in milliseconds; it includes the delay of the
 /// gossip by which they are compared.
-pub const CLOCKS_APART_MS_MAX: u64 = 30_000;
+pub const CLOCK_SKEW_MS_MAX: u64 = 30_000;
 /// Interval at which a node measures its memory and its disk, in milliseconds.
 pub const MEASURE_MS: u64 = 1_000;
 /// Interval at which it announces them, and its clock, in milliseconds: every node receives each change of each other
@@ -541,7 +531,7 @@ pub const ETCD_NO_LEADER_MS: u64 = 3_000;
 pub const ETCD_CATCH_UP_MS_MAX: u64 = 500;
 /// Interval at which the etcd API checks that its node's state is kept up to date, in milliseconds: shorter than
 /// [`QUORUM_SILENCE_MS_MAX`], so that no interruption passes unnoticed between two calls.
-pub const ETCD_CURRENT_STATE_LOOK_MS: u64 = 1_000;
+pub const ETCD_CURRENT_STATE_POLL_MS: u64 = 1_000;
 /// Maximum number of connections that one listener of the etcd API serves at once. A further one takes the place of an
 /// idle one of HTTP/1.1, or waits.
 pub const ETCD_CONNECTIONS_MAX: usize = 16_384;
@@ -564,51 +554,51 @@ pub const BACKUP_LABEL_BYTES_MAX: usize = 60;
 
 /// Time after which a node that left the control plane stops its components as soon as one other node serves the API;
 /// until then it waits for all of the other nodes' components.
-pub const PROGRAMS_KEPT_MAX: Duration = Duration::from_secs(60);
+pub const COMPONENTS_KEPT_MAX: Duration = Duration::from_secs(60);
 /// Interval at which a node compares the components that it runs with those that it should run.
-pub const PROGRAMS_LOOK: Duration = Duration::from_millis(100);
+pub const COMPONENTS_POLL: Duration = Duration::from_millis(100);
 /// Interval of the readiness probes of a component that is not ready.
-pub const PROGRAM_ASKED: Duration = Duration::from_millis(250);
+pub const COMPONENT_UNREADY_PROBE_INTERVAL: Duration = Duration::from_millis(250);
 /// Interval of the readiness probes of a component that is ready.
-pub const PROGRAM_ASKED_READY: Duration = Duration::from_secs(1);
+pub const COMPONENT_READY_PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval at which a running component is compared with the one that would be started now.
-pub const PROGRAM_COMPARED: Duration = Duration::from_secs(2);
+pub const COMPONENT_OUTDATED_POLL: Duration = Duration::from_secs(2);
 /// Time that a working component has been outdated before it is restarted: by then all nodes have compared theirs and
 /// know whose turn it is.
-pub const PROGRAM_OUTDATED_MIN: Duration = Duration::from_secs(5);
+pub const COMPONENT_OUTDATED_MIN: Duration = Duration::from_secs(5);
 /// Timeout for the response to a readiness probe.
-pub const PROGRAM_ANSWER_MAX: Duration = Duration::from_secs(3);
+pub const COMPONENT_PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Bytes that are read of such a response.
-pub const PROGRAM_ANSWER_BYTES_MAX: usize = 64 * 1024;
+pub const COMPONENT_PROBE_BYTES_MAX: usize = 64 * 1024;
 /// Number of consecutive failed probes after which a component is no longer ready. A change of the leader, which an API
 /// server notices, takes about two.
-pub const PROGRAM_UNREADY_ANSWERS: u32 = 4;
+pub const COMPONENT_FAILURE_THRESHOLD: u32 = 4;
 /// Time without any response after which a running component is stopped and restarted.
-pub const PROGRAM_SILENT_MAX: Duration = Duration::from_secs(60);
+pub const COMPONENT_SILENCE_MAX: Duration = Duration::from_secs(60);
 /// The first pause before a component that exited is restarted; it doubles with each failure.
-pub const PROGRAM_RETRY_MIN: Duration = Duration::from_millis(500);
+pub const COMPONENT_BACKOFF_MIN: Duration = Duration::from_millis(500);
 /// The longest such pause.
-pub const PROGRAM_RETRY_MAX: Duration = Duration::from_secs(30);
+pub const COMPONENT_BACKOFF_MAX: Duration = Duration::from_secs(30);
 /// Running time after which a component counts as stable and the pauses start from the first one again.
-pub const PROGRAM_STEADY: Duration = Duration::from_secs(60);
+pub const COMPONENT_STABLE_AFTER: Duration = Duration::from_secs(60);
 /// Time that a part of a node that other nodes restore may be unavailable before it is reported.
-pub const PROGRAM_AWAY_MAX: Duration = Duration::from_secs(15);
+pub const COMPONENT_UNAVAILABLE_MAX: Duration = Duration::from_secs(15);
 /// The longest time that a component may take to exit after a request to stop; then it is killed.
-pub const PROGRAM_STOP_MAX: Duration = Duration::from_secs(5);
+pub const COMPONENT_STOP_MAX: Duration = Duration::from_secs(5);
 /// Size at which the log of a component is rotated, in bytes.
-pub const PROGRAM_LOG_BYTES_MAX: u64 = 16 << 20;
+pub const COMPONENT_LOG_BYTES_MAX: u64 = 16 << 20;
 /// Number of rotated logs of a component that are kept.
-pub const PROGRAM_LOGS_KEPT: usize = 3;
+pub const COMPONENT_LOGS_KEPT: usize = 3;
 /// Bytes of a log that are read at a time for a client.
-pub const PROGRAM_LOG_PART_BYTES: u64 = 256 * 1024;
+pub const COMPONENT_LOG_PART_BYTES: u64 = 256 * 1024;
 /// Interval at which a log that a client follows is checked for new lines.
-pub const PROGRAM_LOG_LOOK: Duration = Duration::from_millis(200);
+pub const COMPONENT_LOG_POLL: Duration = Duration::from_millis(200);
 /// Timeout for a call that another node forwards: draining a node evicts its Pods one after the other.
-pub const PASSED_ON_MAX: Duration = Duration::from_secs(60);
+pub const FORWARDED_CALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// The longest message that explains why a component is not ready and what to do, in bytes.
-pub const PROGRAM_DETAIL_BYTES_MAX: usize = 700;
+pub const COMPONENT_DETAIL_BYTES_MAX: usize = 700;
 /// The longest part of it that quotes the component's last output, in bytes.
-pub const PROGRAM_WORDS_BYTES_MAX: usize = 300;
+pub const COMPONENT_OUTPUT_BYTES_MAX: usize = 300;
 /// The largest default quota of a Kubernetes cluster's objects, in bytes; etcd recommends no more.
 pub const KUBERNETES_QUOTA_BYTES_MAX: u64 = 8 << 30;
 /// Percentage of the quota from which on a warning is shown.
@@ -616,27 +606,27 @@ pub const QUOTA_WARNING_PERCENT: u64 = 80;
 /// Percentage of the quota below which puts are accepted again without an operator, where that is enabled.
 pub const QUOTA_FREE_PERCENT: u64 = 90;
 /// Interval at which the quota is checked.
-pub const QUOTA_LOOK: Duration = Duration::from_secs(5);
+pub const QUOTA_POLL: Duration = Duration::from_secs(5);
 /// Maximum number of connections to the Kubernetes API that one node proxies at once; further ones wait to be accepted.
 pub const KUBERNETES_CONNECTIONS_MAX: usize = 4_096;
 /// Timeout for connecting to one API server before the next one is tried.
 pub const KUBERNETES_CONNECT_MAX: Duration = Duration::from_millis(500);
 /// The longest time that a client waits for an API server while none is ready.
-pub const KUBERNETES_PATIENCE: Duration = Duration::from_secs(10);
+pub const KUBERNETES_READY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The longest wait for the TLS server name of a connection, which identifies a user's connection to Kubernetes.
 pub const KUBERNETES_HELLO_MAX: Duration = Duration::from_secs(2);
 /// The longest wait for a majority before a user's watch or other stream in Kubernetes begins.
 pub const KUBERNETES_REVIEW_MAX: Duration = Duration::from_secs(3);
 /// Time for which a node that is about to be paused accepts no connections to the Kubernetes API.
-pub const KUBERNETES_ASIDE: Duration = Duration::from_secs(1);
+pub const KUBERNETES_LISTENER_PAUSE: Duration = Duration::from_secs(1);
 /// Validity of the certificates of the control-plane components.
 pub const KUBERNETES_LEAF_VALID: Duration = Duration::from_secs(30 * 86_400);
 /// Age at which these certificates are renewed.
 pub const KUBERNETES_LEAF_RENEWED: Duration = Duration::from_secs(10 * 86_400);
 /// Validity of the CAs of a Kubernetes cluster.
-pub const KUBERNETES_AUTHORITY_VALID: Duration = Duration::from_secs(10 * 365 * 86_400);
+pub const KUBERNETES_CA_VALID: Duration = Duration::from_secs(10 * 365 * 86_400);
 /// Remaining validity of the CAs at which the cluster starts to rotate them by itself.
-pub const KUBERNETES_AUTHORITY_CHANGED: Duration = Duration::from_secs(365 * 86_400);
+pub const KUBERNETES_CA_ROTATE_BEFORE: Duration = Duration::from_secs(365 * 86_400);
 /// Default length of each half of such a rotation: no certificate of a component is valid for longer.
 pub const KUBERNETES_OVERLAP: Duration = KUBERNETES_LEAF_VALID;
 /// Length of each half after a node was removed that had the CAs. Tokens of service accounts are renewed within it.
@@ -646,7 +636,7 @@ pub const KUBERNETES_OVERLAP_MIN: Duration = Duration::from_secs(15);
 /// The longest validity of a user's certificate.
 pub const KUBERNETES_USER_VALID_MAX: Duration = Duration::from_secs(365 * 86_400);
 /// Interval at which a leader handles the requests of the kubelets and updates the Node objects.
-pub const KUBERNETES_NODES_LOOK: Duration = Duration::from_secs(1);
+pub const KUBERNETES_NODES_POLL: Duration = Duration::from_secs(1);
 /// Validity of the certificate that a leader uses for the Kubernetes API; it is renewed after half of that.
 pub const KUBERNETES_LEADER_VALID: Duration = Duration::from_secs(86_400);
 /// Timeout for a response of the Kubernetes API to the leader.
@@ -654,9 +644,9 @@ pub const KUBERNETES_ANSWER_MAX: Duration = Duration::from_secs(10);
 /// The largest response of the Kubernetes API that the leader reads, in bytes.
 pub const KUBERNETES_ANSWER_BYTES_MAX: usize = 64 << 20;
 /// Interval at which a node sets up its part of the Pod network again.
-pub const POD_NETWORK_CHECKED: Duration = Duration::from_secs(60);
+pub const POD_NETWORK_POLL: Duration = Duration::from_secs(60);
 /// Interval at which a leader checks that every node that may need the keys of the Kubernetes cluster can decrypt them.
-pub const KUBERNETES_KEYS_LOOK: Duration = Duration::from_millis(500);
+pub const KUBERNETES_KEYS_POLL: Duration = Duration::from_millis(500);
 
 /// The shortest time after its last answered renewal at which a node's fenced work is dead; it grows with the declared
 /// election timeout.
@@ -668,7 +658,7 @@ pub const FENCED_WITHIN: Duration = Duration::from_secs(8);
 /// The longest time for the answer to an API server that assigns a Pod. An API server waits for 10 seconds at most.
 pub const BINDING_REVIEW_MAX: Duration = Duration::from_secs(9);
 /// Interval at which a guard without a lease looks for one.
-pub const GUARD_LOOK: Duration = Duration::from_millis(100);
+pub const GUARD_POLL: Duration = Duration::from_millis(100);
 /// Age at which a guard's report no longer counts.
 pub const GUARD_REPORT_MAX: Duration = Duration::from_secs(1);
 /// The longest time that a guard may take to prove at its start that it can kill.
