@@ -360,14 +360,32 @@ mod tests {
     }
 
     #[test]
-    fn a_binary_that_hangs_on_the_version_query_is_reported() {
+    fn a_binary_that_hangs_on_the_version_query_is_reported_and_killed_with_its_children() {
         let dir = tempfile::tempdir().unwrap();
         let programs = programs(dir.path());
-        put(dir.path(), "kube-scheduler", "'; sleep 100; echo '");
+        let (pids, survived) = (dir.path().join("pids"), dir.path().join("survived"));
+        // The query waits for all processes that hold its pipe, so only the file shows that one was not killed.
+        let script = format!(
+            "'; trap '' TERM; (sleep 30; echo >{}) & echo $$ $! >>{}; wait; echo '",
+            survived.display(),
+            pids.display()
+        );
+        put(dir.path(), "kube-scheduler", &script);
         for _ in 0..2 {
             let silent = programs.find("kube-scheduler").unwrap_err();
             assert_eq!(silent.code, FindingCode::ProgramVersion);
             assert!(silent.message.contains(SILENT), "{silent}");
+        }
+        assert!(!survived.exists(), "the binary's child ran to its end");
+        let pids = fs::read_to_string(pids).unwrap();
+        assert_eq!(pids.split_whitespace().count(), 2, "{pids}");
+        let deadline = Instant::now() + Duration::from_secs(10);
+        for pid in pids.split_whitespace() {
+            // An orphan stays a zombie until init reaps it.
+            while fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(|stat| !stat.contains(") Z ")) {
+                assert!(Instant::now() < deadline, "process {pid} is still running");
+                thread::sleep(Duration::from_millis(1));
+            }
         }
     }
 
