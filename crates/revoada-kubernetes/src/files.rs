@@ -226,8 +226,13 @@ mod tests {
     use std::os::unix::fs::PermissionsExt as _;
     use std::time::Duration;
 
+    use rcgen::PublicKeyData as _;
+    use rustls::pki_types::CertificateDer;
+    use rustls::pki_types::pem::PemObject as _;
+
     use super::*;
     use crate::config::KubernetesPlace;
+    use crate::keys::is_certified;
 
     fn place() -> KubernetesAddresses {
         let here = KubernetesPlace {
@@ -243,6 +248,73 @@ mod tests {
 
     fn written(folder: &Path, now: SystemTime) -> KubernetesKeyFiles {
         KubernetesKeyFiles::write(folder, KubernetesKeys::mint(now).unwrap(), &place(), Vec::new(), now).unwrap()
+    }
+
+    /// Asserts that the folder of keys has all files for `keys`, and that each certificate matches its key.
+    fn assert_complete(folder: &Path, keys: &KubernetesKeys, now: SystemTime) {
+        let read = |name: &str| fs::read_to_string(folder.join(name)).expect(name);
+        assert_eq!(read("ca.crt"), keys.authorities());
+        assert_eq!(read("front-proxy-ca.crt"), keys.front_proxies());
+        assert_eq!(read("accounts.key"), keys.signers.accounts);
+        assert_eq!(read("accounts.pub"), keys.accounts_public().unwrap());
+        for (name, client_ca) in [
+            ("server", None),
+            ("front-proxy", Some("front-proxy-ca.crt")),
+            ("kubelet-client", Some("ca.crt")),
+            ("controller-manager", Some("ca.crt")),
+            ("scheduler", Some("ca.crt")),
+        ] {
+            let key = KeyPair::from_pem(&read(&format!("{name}.key"))).unwrap();
+            let public = key.der_bytes();
+            let cert = read(&format!("{name}.crt"));
+            let der = CertificateDer::from_pem_slice(cert.as_bytes()).unwrap();
+            let has_key = der.windows(public.len()).any(|bytes| bytes == public);
+            assert!(has_key, "{name}.crt certifies another key");
+            if let Some(client_ca) = client_ca {
+                assert!(is_certified(&cert, &read(client_ca), 1, now), "{name}.crt");
+            }
+        }
+        for name in ["controller-manager", "scheduler"] {
+            assert!(read(&format!("{name}.kubeconfig")).contains(&format!("{name}.crt")));
+        }
+    }
+
+    #[test]
+    fn the_next_start_completes_an_interrupted_write() {
+        let now = SystemTime::now();
+        let keys = KubernetesKeys::mint(now).unwrap();
+        for stops_at in ["front-proxy.key", "accounts.pub", "kubelet-client.crt"] {
+            let dir = tempfile::tempdir().unwrap();
+            let folder = dir.path().join(KEYS);
+            let start = || KubernetesKeyFiles::write(dir.path(), keys.clone(), &place(), Vec::new(), now);
+            // A file cannot replace a folder.
+            fs::create_dir_all(folder.join(stops_at)).unwrap();
+            assert!(start().is_err(), "{stops_at}");
+            fs::remove_dir(folder.join(stops_at)).unwrap();
+            assert!(folder.join("server.key").exists() && !folder.join("scheduler.crt").exists());
+            start().unwrap();
+            assert_complete(&folder, &keys, now);
+        }
+    }
+
+    #[test]
+    fn a_key_change_that_fails_halfway_is_completed_by_the_next_attempt() {
+        let dir = tempfile::tempdir().unwrap();
+        let now = SystemTime::now();
+        let mut files = written(dir.path(), now);
+        let next = KubernetesKeys::mint(now).unwrap();
+        let folder = dir.path().join(KEYS);
+        // A file cannot replace a folder.
+        let blocked = folder.join("accounts.pub");
+        fs::remove_file(&blocked).unwrap();
+        fs::create_dir(&blocked).unwrap();
+        assert!(files.change(next.clone(), now).is_err());
+        assert_eq!(fs::read_to_string(folder.join("ca.crt")).unwrap(), next.authorities());
+        assert!(files.keys() != &next, "the new keys count as written");
+        fs::remove_dir(&blocked).unwrap();
+        files.change(next.clone(), now).unwrap();
+        assert!(files.keys() == &next);
+        assert_complete(&folder, &next, now);
     }
 
     #[test]
