@@ -27,6 +27,16 @@ fn open(folder: &Path) -> LogStore {
     .unwrap()
 }
 
+fn open_with_faults(folder: &Path, script: &str) -> (LogStore, Arc<crate::log::ScriptedFaults>) {
+    let faults = Arc::new(script.parse::<crate::log::ScriptedFaults>().unwrap());
+    let options = RaftLogOptions {
+        faults: Some(faults.clone()),
+        ..RaftLogOptions::default()
+    };
+    let engine = LogEngine::open(folder, options).unwrap().engine;
+    (LogStore::new(engine, NodeId::from_bytes([0; 32])).unwrap(), faults)
+}
+
 fn reopen(store: LogStore, folder: &Path) -> LogStore {
     store.engine().close().unwrap();
     drop(store);
@@ -98,14 +108,32 @@ async fn a_restart_finds_entries_vote_and_committed() {
 #[tokio::test]
 async fn the_position_reports_a_new_term_only_once_the_vote_is_durable() {
     let dir = tempfile::tempdir().unwrap();
-    let mut store = open(dir.path());
+    let (mut store, faults) = open_with_faults(dir.path(), "hang-sync=1");
     let mut clone = store.clone();
     let vote = Vote::new(9, id(1));
-    let saved = clone.save_vote(&vote);
-    assert_eq!(store.position().term, 0);
-    saved.await.unwrap();
+    let mut saved = Box::pin(clone.save_vote(&vote));
+    // The first poll starts the write.
+    let is_pending = futures::poll!(saved.as_mut()).is_pending();
+    if is_pending {
+        faults.wait_until_hanging();
+    }
+    let term_before_sync = store.position().term;
+    // Released before any assertion, because the engine cannot close while its sync hangs.
+    faults.release();
+    assert!(is_pending, "the vote was acknowledged before its sync");
+    assert_eq!(term_before_sync, 0);
+    timeout(SOON, saved).await.unwrap().unwrap();
     assert_eq!(store.position().term, 9);
     assert_eq!(store.read_vote().await.unwrap(), Some(vote));
+}
+
+#[tokio::test]
+async fn a_vote_whose_sync_fails_is_not_reported() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut store, _) = open_with_faults(dir.path(), "fail-sync=1");
+    store.save_vote(&Vote::new(9, id(1))).await.unwrap_err();
+    assert_eq!(store.position().term, 0);
+    assert_eq!(store.read_vote().await.unwrap(), None);
 }
 
 #[tokio::test]
@@ -243,16 +271,7 @@ async fn a_disk_read_does_not_block_the_callers_thread() {
 #[tokio::test]
 async fn a_purge_does_not_wait_for_a_sync() {
     let dir = tempfile::tempdir().unwrap();
-    let faults = Arc::new("hang-sync=2".parse::<crate::log::ScriptedFaults>().unwrap());
-    let options = RaftLogOptions {
-        faults: Some(faults.clone()),
-        ..RaftLogOptions::default()
-    };
-    let mut store = LogStore::new(
-        LogEngine::open(dir.path(), options).unwrap().engine,
-        NodeId::from_bytes([0; 32]),
-    )
-    .unwrap();
+    let (mut store, faults) = open_with_faults(dir.path(), "hang-sync=2");
     append(&mut store, (0..5).map(|index| (1, index))).await;
     let cut = timeout(SOON, store.purge(log_id(1, 2))).await;
     faults.release();
