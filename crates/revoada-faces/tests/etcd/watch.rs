@@ -339,6 +339,29 @@ async fn a_watch_of_an_empty_range_is_refused() {
 }
 
 #[tokio::test]
+async fn a_duplicate_watch_id_is_refused_with_etcds_reason_and_the_first_watch_continues() {
+    let face = face();
+    let numbered = |key: &'static str| WatchCreateRequest {
+        watch_id: 5,
+        ..create(key, "")
+    };
+    let (asks, mut answers) = stream(&face, vec![numbered("a")]).await;
+    ask(&asks, RequestUnion::CreateRequest(numbered("b")));
+    let refused = next(&mut answers).await;
+    assert!(refused.created && refused.canceled && refused.watch_id == -1);
+    // etcd's `mvcc.ErrWatcherDuplicateID`.
+    assert_eq!(
+        refused.cancel_reason,
+        "mvcc: duplicate watch ID provided on the WatchStream"
+    );
+    puts(&face, "b", 1).await;
+    puts(&face, "a", 1).await;
+    let answer = next(&mut answers).await;
+    assert_eq!((answer.watch_id, answer.events.len()), (5, 1));
+    assert_eq!(&answer.events[0].kv.as_ref().unwrap().key[..], b"a");
+}
+
+#[tokio::test]
 async fn a_watch_from_below_the_first_revision_is_refused_as_one_from_a_compacted_one() {
     let negative = WatchCreateRequest {
         start_revision: -1,
