@@ -369,7 +369,8 @@ mod tests {
     use std::path::Path;
 
     use revoada::AutoCompaction;
-    use revoada::node::tls::{AllowedNames, ServerTrust};
+    use revoada::node::tls::{AllowedNames, ServerTrust, TlsRules};
+    use tokio_rustls::{TlsAcceptor, TlsConnector};
 
     use super::*;
 
@@ -469,6 +470,42 @@ mod tests {
         let MemberTlsSettings { server, client } = made.unwrap().peer_tls().unwrap();
         assert_eq!(server.unwrap().client_ca, None);
         assert_eq!(client.unwrap().trust, ServerTrust::Anyone);
+    }
+
+    #[tokio::test]
+    async fn auto_tls_serves_clients_a_certificate_for_the_listen_address_and_keeps_it_across_restarts() {
+        let dir = tempfile::tempdir().unwrap();
+        let data_dir = format!("--data-dir={}", dir.path().display());
+        let start = |flag: &str| {
+            let flags = [
+                flag,
+                "--listen-client-urls=https://127.0.0.1:1",
+                "--advertise-client-urls=https://127.0.0.1:1",
+                data_dir.as_str(),
+            ];
+            settings(&flags).unwrap().client_listeners()
+        };
+        let refused = start("--peer-auto-tls").unwrap_err().to_string();
+        assert!(refused.contains("TLS key/cert must be provided"), "{refused}");
+
+        start("--auto-tls").unwrap();
+        let cert = std::fs::read_to_string(dir.path().join("fixtures/client/cert.pem")).unwrap();
+        // The client trusts only the certificate of the first start, and has none itself.
+        let client = ClientTls {
+            shown: None,
+            trust: ServerTrust::Pem(cert),
+            rules: TlsRules::default(),
+        };
+        let connector = TlsConnector::from(client.config(&[]).unwrap());
+        let restarted = start("--auto-tls").unwrap();
+        let acceptor = TlsAcceptor::from(restarted[0].tls.as_ref().unwrap().config(&[]).unwrap());
+        let (here, there) = tokio::io::duplex(1 << 16);
+        let (connected, accepted) = tokio::join!(
+            connector.connect("127.0.0.1".try_into().unwrap(), here),
+            acceptor.accept(there)
+        );
+        connected.unwrap();
+        accepted.unwrap();
     }
 
     #[test]
