@@ -384,10 +384,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn logs_and_exec_requests_are_audited_even_if_they_fail_and_without_the_command() {
+    async fn logs_and_exec_requests_are_audited_in_order_before_they_run_and_without_the_command() {
         let folder = tempfile::tempdir().unwrap();
         let lock = folder.path().join("machine.lock");
-        // Another node serves the machine, so both requests fail here.
+        // Another node serves the machine, so both requests fail here, before they reach a container.
         let held = std::fs::File::create(&lock).unwrap();
         held.lock().unwrap();
         let never = Box::new(|| -> futures::future::BoxFuture<'static, _> { Box::pin(std::future::pending()) });
@@ -399,6 +399,15 @@ mod tests {
         let audit = AuditTrail::new(log, &testing::backends(Arc::new(MemoryBackend::new())).access);
         let audited = || Extension(audit.clone());
         let name = || Path("web".to_owned());
+        let records = || -> Vec<String> {
+            let written = std::fs::read_to_string(&path).unwrap();
+            let summary = |line: &str| {
+                let record: serde_json::Value = serde_json::from_str(line).unwrap();
+                let text = |field: &str| record[field].as_str().unwrap().to_owned();
+                format!("{} {} {}", record["sequence"], text("verb"), text("outcome"))
+            };
+            written.lines().map(summary).collect()
+        };
         let wanted = LogsParameters {
             namespace: "a".to_owned(),
             container: None,
@@ -408,6 +417,7 @@ mod tests {
         };
         let refused = logs(State(Arc::clone(&pods)), caller(), audited(), name(), Query(wanted)).await;
         refused.unwrap_err();
+        assert_eq!(records(), ["1 open ok", "2 logs asked"]);
         let wanted = ExecParameters {
             namespace: String::new(),
             container: None,
@@ -424,6 +434,7 @@ mod tests {
         )
         .await;
         refused.unwrap_err();
+        assert_eq!(records(), ["1 open ok", "2 logs asked", "3 exec asked"]);
         let written = std::fs::read_to_string(path).unwrap();
         for line in [
             r#""who":"uid 7","address":"uid 7","api":"control-socket","verb":"logs","reference":"Pod a/web""#,
