@@ -1,5 +1,7 @@
 //! Tests of opening a log folder in each possible state, and of the files that remain in it.
 
+use std::time::{Duration, Instant};
+
 use super::*;
 use crate::log::format::{SEGMENT_HEADER_FIXED_BYTES, record_bytes};
 use revoada_core::error::ErrorKind;
@@ -280,6 +282,25 @@ fn corruption_of_the_last_write_is_detected_after_a_clean_close() {
     let file = used_segments(folder.path()).remove(0);
     flip_bit(&file, (SEGMENT_HEADER_FIXED_BYTES + 41) * 8);
     let error = LogEngine::open(folder.path(), RaftLogOptions::default()).unwrap_err();
+    assert!(matches!(error, LogOpenError::Rot(_)), "{error}");
+}
+
+#[test]
+fn corruption_of_the_last_write_is_detected_once_the_engine_was_idle() {
+    let folder = tempfile::tempdir().unwrap();
+    let (engine, _) = open(folder.path(), small());
+    append(&engine, 0..1, "a").unwrap();
+    let file = used_segments(folder.path()).remove(0);
+    let end = SEGMENT_HEADER_FIXED_BYTES + record_bytes(3);
+    let deadline = Instant::now() + Duration::from_secs(10);
+    while std::fs::read(&file).unwrap()[end..].iter().all(|byte| *byte == 0) {
+        assert!(Instant::now() < deadline, "the idle engine writes no mark");
+        std::thread::sleep(Duration::from_millis(5));
+    }
+    // Closing adds nothing to a marked log, so the file is as after a crash.
+    engine.close().unwrap();
+    flip_bit(&file, (SEGMENT_HEADER_FIXED_BYTES + 41) * 8);
+    let error = LogEngine::open(folder.path(), small()).unwrap_err();
     assert!(matches!(error, LogOpenError::Rot(_)), "{error}");
 }
 
