@@ -163,6 +163,42 @@ async fn members_without_a_client_certificate_cannot_bootstrap_over_mutual_tls()
 }
 
 #[tokio::test]
+async fn a_peer_port_with_mutual_tls_answers_only_a_client_with_a_trusted_certificate() {
+    let dir = tempfile::tempdir().unwrap();
+    let certificate = |name: &str| self_signed(&dir.path().join(name), vec!["localhost".to_owned()], 1).unwrap();
+    let (trusted, foreign) = (certificate("trusted"), certificate("foreign"));
+    let server = ServerTls {
+        shown: trusted.clone(),
+        client_ca: Some(trusted.cert.clone()),
+        revoked: None,
+        rules: TlsRules::default(),
+    };
+    let tls = PeerTls {
+        server: Some(server.config(&[]).unwrap()),
+        client: None,
+    };
+    let member = StartingMember::new(1, tls).await;
+    let address = member.url[0].replace("https://localhost", "127.0.0.1");
+    for (shown, is_answered) in [(None, false), (Some(foreign), false), (Some(trusted), true)] {
+        let client = ClientTls {
+            shown,
+            trust: ServerTrust::Anyone,
+            rules: TlsRules::default(),
+        };
+        let connector = TlsConnector::from(client.config(&[]).unwrap());
+        let tcp = TcpStream::connect(address.as_str()).await.unwrap();
+        // In TLS 1.3 the client completes its handshake before the server checks the certificate.
+        let answer = async {
+            let mut tls = connector.connect("localhost".try_into().unwrap(), tcp).await?;
+            tls.write_all(b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n").await?;
+            tls.read_u8().await
+        };
+        let answer = tokio::time::timeout(Duration::from_secs(20), answer).await.unwrap();
+        assert_eq!(answer.is_ok(), is_answered, "{:?}: {answer:?}", client.shown);
+    }
+}
+
+#[tokio::test]
 async fn a_peer_whose_common_name_is_not_allowed_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let shown = self_signed(dir.path(), vec!["localhost".to_owned()], 1).unwrap();
