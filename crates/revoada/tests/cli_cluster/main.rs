@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
+mod bench;
 mod resources;
 #[path = "../processes/support/up_folder.rs"]
 mod up_folder;

@@ -42,7 +42,9 @@ struct BenchRunState {
     total: u64,
     names: u64,
     end: Option<Instant>,
-    interval: Option<Duration>,
+    began: Instant,
+    /// Requests per second of all clients; none for as many as possible.
+    rate: Option<f64>,
     counts: BenchCounters,
 }
 
@@ -72,17 +74,13 @@ pub async fn run(plan: &BenchPlan, endpoint: &Endpoint) -> Result<BenchReport, C
         total: plan.total.unwrap_or(u64::MAX),
         names,
         end: plan.lasts.map(|lasts| began + lasts),
-        interval: plan.interval,
+        began,
+        rate: plan.rate,
         counts: counts.clone(),
     });
     let clients: Vec<_> = (0..plan.clients)
         .zip(connections.iter().cycle())
-        .map(|(number, connection)| {
-            // With a rate, clients begin one after another, so that requests come evenly.
-            let share = f64::from(number) / f64::from(plan.clients);
-            let first = began + plan.interval.map_or(Duration::ZERO, |interval| interval.mul_f64(share));
-            task::spawn(client(Arc::clone(&shared), Arc::clone(connection), first))
-        })
+        .map(|(_, connection)| task::spawn(client(Arc::clone(&shared), Arc::clone(connection))))
         .collect();
     let progress = task::spawn(show(progress_bar(plan), plan.total.is_some(), counts.clone(), began));
     for client in clients {
@@ -121,28 +119,35 @@ async fn fill(
 }
 
 /// One client: one request at a time.
-async fn client(shared: Arc<BenchRunState>, connection: Arc<BenchConnection>, first: Instant) {
-    let mut due = first;
+async fn client(shared: Arc<BenchRunState>, connection: Arc<BenchConnection>) {
     loop {
-        if shared.interval.is_some() {
-            tokio::time::sleep_until(due).await;
+        let number = shared.next.fetch_add(1, Ordering::Relaxed).min(shared.total);
+        // The number after the last one is due too, so that N requests take N intervals.
+        let due = shared
+            .rate
+            .map(|rate| shared.began + Duration::from_secs_f64(number as f64 / rate));
+        if let Some(due) = due {
+            tokio::time::sleep_until(shared.end.map_or(due, |end| due.min(end))).await;
         }
         let now = Instant::now();
-        let number = shared.next.fetch_add(1, Ordering::Relaxed);
-        if number >= shared.total || shared.end.is_some_and(|end| now >= end) {
+        // With a rate, a request that waited for a free client counts from when it was due.
+        let from = due.unwrap_or(now);
+        let is_after_end = |time: Instant| shared.end.is_some_and(|end| time >= end);
+        if number == shared.total || is_after_end(from) {
             return;
         }
-        // With a rate, a request that waited for the one before counts from when it was due.
-        let from = if shared.interval.is_some() { due } else { now };
+        if due.is_some() {
+            shared.counts.behind(now - from);
+        }
+        if is_after_end(now) {
+            return;
+        }
         match request(&shared, &connection, number).await {
             Ok(()) => shared.counts.answered(from.elapsed()),
             Err(error) => {
                 shared.counts.failed(&error);
                 tokio::time::sleep(AFTER_ERROR).await;
             }
-        }
-        if let Some(interval) = shared.interval {
-            due += interval;
         }
     }
 }

@@ -4,7 +4,8 @@
 //! program. Writes go round a bounded number of names (`--names`), each time with another content, so that a long run
 //! does not grow without bound; with `--total N` they have N names. With `--rate` a request is due at its time whether
 //! or not the one before was answered, and its latency counts from then: a server that stalls cannot slow down the
-//! clock that measures it. Rejected: one connection per client by default, which measures sockets.
+//! clock that measures it. `watch` counts from the write. Rejected: one connection per client by default, which
+//! measures sockets.
 
 mod load;
 mod report;
@@ -19,6 +20,7 @@ use revoada_store::admin::ClusterStatus;
 
 use crate::connect::{CandidateNode, CommandContext, is_candidate};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
+use crate::output::note;
 
 /// Number of names that writes cycle through, unless `--names` or the `--total` of a put sets it.
 const NAMES_DEFAULT: u64 = 10_000;
@@ -41,8 +43,8 @@ Examples:
   revoada bench put --clients 256 --seconds 30
   revoada bench put --clients 1
   revoada bench get --clients 256 --connections 16 -o json
-  revoada bench put --total 100000      writes 100000 resources
-  revoada bench put --rate 5000         measures the latency at this load
+  revoada bench put --total 100000             writes 100000 resources
+  revoada bench put --rate 5000 --clients 64   measures the latency at this load
 
 The resources have the kind Bench and the namespace revoada-bench, and are not
 deleted. `mixed` sends four gets for each put, `list` reads pages of 100, and
@@ -133,8 +135,8 @@ pub struct BenchPlan {
     pub lasts: Option<Duration>,
     /// Number of requests, unless `lasts` limits the run.
     pub total: Option<u64>,
-    /// The time between two requests of one client, where a rate was given.
-    pub interval: Option<Duration>,
+    /// Requests per second of all clients; none for as many as possible.
+    pub rate: Option<f64>,
     /// Number of names that requests cycle through.
     pub names: u64,
 }
@@ -166,7 +168,7 @@ impl BenchPlan {
             size_bytes: usize::try_from(size).unwrap_or(usize::MAX),
             lasts: lasts.map(Duration::from_secs_f64),
             total,
-            interval: rate.map(|rate| Duration::from_secs_f64(f64::from(clients) / rate)),
+            rate,
             names: names.or(written).unwrap_or(NAMES_DEFAULT),
         }
     }
@@ -187,6 +189,16 @@ pub async fn run(context: &CommandContext, arguments: &BenchArguments) -> Comman
         return Err(error);
     }
     context.out.value(&report, || report.render())?;
+    if let Some(backlog) = report.backlog().filter(|_| plan.rate.is_some()) {
+        let advice = match plan.op {
+            BenchOperation::Watch => "lower it",
+            _ => "lower it, or raise --clients",
+        };
+        let seconds = backlog.as_secs_f64();
+        note(format!(
+            "warning: the requests fell {seconds:.1} s behind --rate: {advice}"
+        ));
+    }
     Ok(CommandExit::Done)
 }
 

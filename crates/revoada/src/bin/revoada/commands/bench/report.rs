@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use hdrhistogram::Histogram;
 use revoada::client::{ClientError, Failure};
+use revoada_core::text::counted;
 use serde::Serialize;
 
 use super::BenchPlan;
@@ -12,6 +13,9 @@ use crate::failure::CliError;
 
 /// The longest latency that is distinguished, in microseconds.
 const LATENCY_US_MAX: u64 = 120_000_000;
+/// A run has missed its rate if its last request is later than this, and than [`BACKLOG_SHARE_MAX`] of the run.
+const BACKLOG_MAX: Duration = Duration::from_millis(100);
+const BACKLOG_SHARE_MAX: f64 = 0.1;
 
 /// `bench -o json`.
 #[derive(Debug, Serialize)]
@@ -27,6 +31,8 @@ pub struct BenchReport {
     latency_ms: LatencyPercentiles,
     #[serde(skip)]
     first_error: Option<Failure>,
+    #[serde(skip)]
+    behind: Duration,
 }
 
 #[derive(Debug, Serialize)]
@@ -48,6 +54,7 @@ struct BenchCounterValues {
     latency_us: Histogram<u64>,
     errors: u64,
     first_error: Option<Failure>,
+    behind: Duration,
 }
 
 impl BenchCounters {
@@ -60,6 +67,7 @@ impl BenchCounters {
                 latency_us,
                 errors: 0,
                 first_error: None,
+                behind: Duration::ZERO,
             })),
         }
     }
@@ -68,6 +76,11 @@ impl BenchCounters {
     pub fn answered(&self, latency: Duration) {
         let microseconds = u64::try_from(latency.as_micros()).unwrap_or(u64::MAX);
         self.lock().latency_us.saturating_record(microseconds.max(1));
+    }
+
+    /// Records the time by which the newest request missed its due time.
+    pub fn behind(&self, delay: Duration) {
+        self.lock().behind = delay;
     }
 
     /// Counts an error.
@@ -111,6 +124,7 @@ impl BenchCounters {
                 },
             },
             first_error: inner.first_error.clone(),
+            behind: inner.behind,
         }
     }
 
@@ -126,6 +140,12 @@ impl BenchReport {
         Some(failure.into())
     }
 
+    /// Returns the delay of the last request, if the run has missed its rate.
+    pub fn backlog(&self) -> Option<Duration> {
+        let tolerated = Duration::from_secs_f64(self.seconds * BACKLOG_SHARE_MAX).max(BACKLOG_MAX);
+        Some(self.behind).filter(|behind| *behind > tolerated)
+    }
+
     /// The report for people.
     pub fn render(&self) -> String {
         let LatencyPercentiles {
@@ -136,14 +156,20 @@ impl BenchReport {
             max,
         } = self.latency_ms;
         let errors = match (&self.first_error, self.errors) {
-            (Some(first), errors) => format!("\n{errors} errors, the first: {}", first.message),
+            (Some(first), errors) => format!("\n{}, the first: {}", counted(errors, "error", "errors"), first.message),
             (None, _) => String::new(),
         };
         format!(
             "{}: {:.0} per second\n\
-             {} in {:.1} s; {} clients on {} connections, {} bytes\n\
+             {} in {:.1} s; {} on {}, {} bytes\n\
              latency in ms: p50 {p50:.2}, p90 {p90:.2}, p99 {p99:.2}, p99.9 {p999:.2}, max {max:.2}{errors}\n",
-            self.op, self.ops_per_second, self.ops, self.seconds, self.clients, self.connections, self.size_bytes,
+            self.op,
+            self.ops_per_second,
+            self.ops,
+            self.seconds,
+            counted(self.clients.into(), "client", "clients"),
+            counted(self.connections.into(), "connection", "connections"),
+            self.size_bytes,
         )
     }
 }
@@ -153,22 +179,43 @@ mod tests {
     use super::*;
     use crate::commands::bench::BenchOperation;
 
-    #[test]
-    fn a_report_has_the_fields_of_the_contract() {
-        let plan = BenchPlan {
+    fn plan() -> BenchPlan {
+        BenchPlan {
             op: BenchOperation::Put,
             clients: 2,
             connections: 1,
             size_bytes: 1024,
             lasts: None,
             total: Some(2),
-            interval: None,
+            rate: None,
             names: 2,
-        };
+        }
+    }
+
+    #[test]
+    fn a_rate_is_missed_only_if_the_last_request_is_clearly_late() {
+        for (delays_ms, run_ms, is_missed) in [
+            ([0, 1_100], 10_000, true),
+            ([0, 900], 10_000, false),
+            ([5_000, 0], 10_000, false),
+            ([0, 110], 200, true),
+            ([0, 90], 200, false),
+        ] {
+            let counts = BenchCounters::new();
+            for delay_ms in delays_ms {
+                counts.behind(Duration::from_millis(delay_ms));
+            }
+            let report = counts.report(&plan(), Duration::from_millis(run_ms));
+            assert_eq!(report.backlog().is_some(), is_missed, "{delays_ms:?} in {run_ms} ms");
+        }
+    }
+
+    #[test]
+    fn a_report_has_the_fields_of_the_contract() {
         let counts = BenchCounters::new();
         counts.answered(Duration::from_millis(1));
         counts.answered(Duration::from_millis(3));
-        let report = serde_json::to_value(counts.report(&plan, Duration::from_secs(2))).unwrap();
+        let report = serde_json::to_value(counts.report(&plan(), Duration::from_secs(2))).unwrap();
         for (field, value) in [("ops", 2), ("errors", 0), ("clients", 2), ("size_bytes", 1024)] {
             assert_eq!(report[field], value, "{field}");
         }

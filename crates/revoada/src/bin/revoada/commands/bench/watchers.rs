@@ -47,17 +47,15 @@ pub async fn run(plan: &BenchPlan, endpoint: &Endpoint) -> Result<BenchReport, C
             break;
         }
     }
-    let interval = plan.interval.map_or_else(
-        || Duration::from_secs_f64(1.0 / WRITES_PER_SECOND),
-        |each| each / plan.clients.max(1),
-    );
+    let interval = Duration::from_secs_f64(1.0 / plan.rate.unwrap_or(WRITES_PER_SECOND));
     let began = Instant::now();
     let bar = super::load::progress_bar(plan);
     let bar = task::spawn(super::load::show(bar, plan.total.is_some(), counts.clone(), began));
     let mut due = began;
     let seed = began_seed();
     for number in 0..plan.total.unwrap_or(u64::MAX) {
-        tokio::time::sleep_until(due).await;
+        tokio::time::sleep_until(plan.lasts.map_or(due, |lasts| due.min(began + lasts))).await;
+        counts.behind(due.elapsed());
         if plan.lasts.is_some_and(|lasts| began.elapsed() >= lasts) {
             break;
         }
