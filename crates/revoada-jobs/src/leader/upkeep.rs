@@ -134,8 +134,12 @@ impl LeaderUpkeep {
             };
             if let Some(status) = verdict(answer, silent).filter(|status| *status > known.status) {
                 let name = &known.name;
+                let mut allocations = state.allocations_of_node(node);
                 match status {
                     WorkNodeStatus::Down => tracing::warn!("{name} is down: its allocations are lost"),
+                    _ if allocations.all(|one| one.state.status.is_terminal()) => {
+                        tracing::info!("the process of {name} is not responding");
+                    }
                     _ => {
                         tracing::warn!("the process of {name} is not responding: its tasks keep running for up to 30 s")
                     }
