@@ -266,7 +266,7 @@ impl SnapshotFile {
 
 /// Names the program that wrote a snapshot.
 fn created_by() -> String {
-    format!("revoada {}, from a snapshot of etcd's", env!("CARGO_PKG_VERSION"))
+    format!("revoada {}, from an etcd snapshot", env!("CARGO_PKG_VERSION"))
 }
 
 /// Compares the digest at the end of the file with that of the database.

@@ -44,12 +44,12 @@ Examples:
   revoada logs job/shop -c db --tail 20      one task, or one Compose service
   revoada logs web                           the Pod web
   revoada logs web -c proxy -f --tail 20
-  revoada logs node/node-1 -f -n 20          the node's own log, last 20 lines
+  revoada logs node/node-1 -f --tail 20      the node's own log, last 20 lines
   revoada logs node-1 kube-apiserver -f      a Kubernetes component on node-1
 
 The log of a node that runs as a service is in the journal of its machine.
 Without the Nomad API, only the node on a Pod's machine has its log: select that
-node with --endpoint.")]
+node with --endpoint. With node/NAME, -n means --tail, as in journalctl.")]
 pub struct LogsArguments {
     #[command(flatten)]
     pub of: OfPod,

@@ -153,11 +153,13 @@ async fn create(context: &CommandContext, creation: &TokenCreation) -> Result<()
         ))
     })?;
     note(format!(
-        "token {} of {} ({}) expires {}; it is shown only this once",
+        "token {} of {} ({}) {}; it is shown only this once",
         listed.id,
         printable(&listed.user),
         describe_roles(&created.roles),
-        listed.expires_ms.map_or("never".to_owned(), time)
+        listed
+            .expires_ms
+            .map_or("never expires".to_owned(), |ms| format!("expires {}", time(ms)))
     ));
     if listed.expires_ms.is_some() && revoada::system::clock()().abs_diff(listed.created_ms) > EXPIRY_SKEW_MS_MAX {
         note(format!(

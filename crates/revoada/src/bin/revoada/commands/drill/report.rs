@@ -3,6 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use revoada_core::text::counted;
 use serde::Serialize;
 
 use crate::output::TextTable;
@@ -117,12 +118,12 @@ impl DrillReport {
             table.row(std::iter::once(what.into()).chain(figures));
         }
         format!(
-            "{}, {} times: {} writes acknowledged, {} lost; {} promotions\n{}",
+            "{}, {}: {} acknowledged, {} lost; {}\n{}",
             self.drill,
-            self.times,
-            self.writes_acknowledged,
+            counted(self.times as u64, "time", "times"),
+            counted(self.writes_acknowledged as u64, "write", "writes"),
             self.writes_lost,
-            self.promotions,
+            counted(self.promotions as u64, "promotion", "promotions"),
             table.render(false)
         )
     }

@@ -48,6 +48,7 @@ that their system has added. The plan comes first: new, changed and existing
 resources, those that others created at B and that are overwritten, and those
 that B refuses, with the reason. At the end both sides are compared.
 
+Examples:
   revoada migrate --from folder:/srv/lab --to etcd://10.0.0.1:2379 --plan
   revoada migrate --from cluster --to kube://staging
   revoada migrate --from backup.snap --to lab.yaml
