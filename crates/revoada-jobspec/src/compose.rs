@@ -91,10 +91,15 @@ pub fn translate_compose(input: ComposeInput<'_>) -> Result<ComposeJob, InvalidJ
 /// Returns the id of the job of a Compose file, even if the rest of the file is not valid.
 ///
 /// # Errors
-/// The text is not YAML, or the project has no valid name.
+/// The text is not YAML, the project has no valid name, or the file with variables, which may set it, is unreadable.
 pub fn compose_job_name(input: ComposeInput<'_>) -> Result<String, InvalidJob> {
     let file = yaml::parse(input.text).map_err(one_problem)?;
-    let variables = variables::of_project(input, &ComposeReport::default());
+    let report = ComposeReport::default();
+    let variables = variables::of_project(input, &report);
+    let is_named = input.project_name.is_some_and(|name| !name.is_empty());
+    if !is_named && !input.environment.contains_key(project::NAME_VARIABLE) {
+        report.finish()?;
+    }
     project::name(input, &file, &variables).map_err(one_problem)
 }
 

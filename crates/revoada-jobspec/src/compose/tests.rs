@@ -88,6 +88,27 @@ fn service(keys: &str) -> String {
 }
 
 #[test]
+fn a_job_has_no_name_if_the_file_that_may_set_it_is_missing() {
+    let project = ComposeProject::new(&[("other.env", "COMPOSE_PROJECT_NAME=other\n")], &[]);
+    let name = |env_file, project_name| {
+        let input = ComposeInput {
+            text: "services: {}",
+            environment: &project.environment,
+            files: &ComposeFolder(project.folder.path().to_owned()),
+            folder_name: "shop",
+            project_name,
+            profiles: &[],
+            env_file,
+        };
+        compose_job_name(input).unwrap_or_else(|invalid| invalid.problems.join("\n"))
+    };
+    assert_eq!(name(None, None), "shop");
+    assert_eq!(name(Some("other.env"), None), "other");
+    assert_eq!(name(Some("typo.env"), None), "typo.env: does not exist");
+    assert_eq!(name(Some("typo.env"), Some("given")), "given");
+}
+
+#[test]
 fn a_web_server_with_a_database_needs_no_host_access() {
     let shop = empty().admit(
         r#"
