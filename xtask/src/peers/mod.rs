@@ -242,6 +242,12 @@ const PEERS: &[PeerRecipe] = &[
         made: PeerBuild::Rust,
     },
     PeerRecipe {
+        module: "etcd-3.4",
+        name: "etcd-3.4",
+        puts: &["etcd-3.4"],
+        made: PeerBuild::Debian("etcd-server", "etcd"),
+    },
+    PeerRecipe {
         module: "etcdctl-3.4",
         name: "etcdctl-3.4",
         puts: &["etcdctl-3.4"],
@@ -274,9 +280,10 @@ Downloads or builds the third-party programs (peers) that tests and benchmarks
 use, and prints their folder in the cache. Skips peers that are up to date.
 
 Names (default: all):
-  etcd, etcd-benchmark, etcd-clients, etcd-e2e, etcd-client-rs, etcdctl-3.4,
-  etcd-gateway-python, kubernetes, kubernetes-e2e, kubernetes-clients, coredns,
-  containerd, nomad, oci-conformance, checker, axe-core
+  etcd, etcd-benchmark, etcd-clients, etcd-e2e, etcd-client-rs, etcd-3.4,
+  etcdctl-3.4, etcd-gateway-python, kubernetes, kubernetes-e2e,
+  kubernetes-clients, coredns, containerd, nomad, oci-conformance, checker,
+  axe-core
 ";
 
 /// Returns the names of the peers that tests need, the long ones included.

@@ -396,13 +396,17 @@ impl EtcdClient {
     /// # Errors
     /// Returns the error of etcd.
     pub async fn users(&mut self) -> Result<EtcdAuthSummary, EtcdCallError> {
-        let status = self.auth.auth_status(pb::AuthStatusRequest::default()).await?;
+        let is_enabled = match self.auth.auth_status(pb::AuthStatusRequest::default()).await {
+            // etcd 3.4 lacks this call.
+            Err(status) if status.code() == Code::Unimplemented => false,
+            answer => answer?.into_inner().enabled,
+        };
         let users = self.auth.user_list(pb::AuthUserListRequest::default()).await?;
         let roles = self.auth.role_list(pb::AuthRoleListRequest::default()).await?;
         Ok(EtcdAuthSummary {
             users: users.into_inner().users,
             roles: roles.into_inner().roles,
-            is_enabled: status.into_inner().enabled,
+            is_enabled,
         })
     }
 }
@@ -414,7 +418,7 @@ pub struct EtcdAuthSummary {
     pub users: Vec<String>,
     /// The names of the roles.
     pub roles: Vec<String>,
-    /// Authentication is enabled.
+    /// Authentication is enabled; false if etcd is too old to report it.
     pub is_enabled: bool,
 }
 

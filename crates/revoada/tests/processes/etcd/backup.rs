@@ -103,6 +103,14 @@ impl RealEtcd {
         Ok(etcd)
     }
 
+    /// Starts Debian's etcd, which is 3.4 in Debian 12.
+    pub fn start_old() -> Result<Self, String> {
+        let mut etcd = Self::prepared()?;
+        etcd.program = peer("etcd-3.4", "etcd-3.4")?;
+        etcd.run();
+        Ok(etcd)
+    }
+
     /// One that has not started, and has no data yet.
     pub fn prepared() -> Result<Self, String> {
         Ok(Self {
@@ -474,6 +482,29 @@ async fn a_migration_resumes_after_its_source_etcd_was_killed() {
         again.status.success() && warning.contains("keeps 2 keys that etcd lacks"),
         "{again:?}"
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_migration_copies_the_keys_of_etcd_3_4_and_reports_its_users() {
+    let etcd = match RealEtcd::start_old() {
+        Ok(etcd) => etcd,
+        Err(missing) => return not_run("a migration from etcd 3.4", &missing),
+    };
+    let source = etcd.ctl().await.unwrap();
+    source.run(&["put", "key", "value"]);
+    source.run(&["user", "add", "ada:secret"]);
+    let cluster = TestCluster::start_with_etcd("solo", 1).await;
+    let from = format!("etcd://{}", etcd.address());
+    let migrate = ["migrate", "--yes", "--from", &from];
+
+    let refused = ran(revoada(&cluster, &migrate)).await;
+    assert!(
+        String::from_utf8_lossy(&refused.stderr).contains("users ada"),
+        "{refused:?}"
+    );
+    json_of(&cluster, &[&migrate[..], &["--without-users"]].concat()).await;
+    let here = Ctl::of(cluster.etcd_endpoint_list()).unwrap();
+    assert_eq!(here.run(&["get", "", "--prefix"]), "key\nvalue\n");
 }
 
 #[tokio::test(flavor = "multi_thread")]
