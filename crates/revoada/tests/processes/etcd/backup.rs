@@ -508,6 +508,25 @@ async fn a_migration_copies_the_keys_of_etcd_3_4_and_reports_its_users() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_migration_with_overwrite_names_the_keys_that_it_replaces() {
+    let etcd = match RealEtcd::start() {
+        Ok(etcd) => etcd,
+        Err(missing) => return not_run("a migration that overwrites", &missing),
+    };
+    etcd.ctl().await.unwrap().run(&["put", "key", "theirs"]);
+    let cluster = TestCluster::start_with_etcd("solo", 1).await;
+    let here = Ctl::of(cluster.etcd_endpoint_list()).unwrap();
+    here.run(&["put", "key", "ours"]);
+    let from = format!("etcd://{}", etcd.address());
+
+    let plan = json_of(&cluster, &["migrate", "--from", &from, "--overwrite", "--plan"]).await;
+    assert!(plan["conflicts"] == 1 && plan["conflicting"][0] == "key", "{plan}");
+    assert_eq!(here.run(&["get", "key"]), "key\nours\n");
+    json_of(&cluster, &["migrate", "--from", &from, "--overwrite", "--yes"]).await;
+    assert_eq!(here.run(&["get", "key"]), "key\ntheirs\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_migration_shows_a_certificate_to_an_etcd_that_asks_for_one() {
     let mut etcd = match RealEtcd::start() {
         Ok(etcd) => etcd,

@@ -62,8 +62,8 @@ async fn migrate(context: &CommandContext, arguments: &MigrateArguments, address
     note(plan.text().trim_end());
     if conflicts {
         let message = format!(
-            "this cluster already has {} keys with a different value",
-            plan.conflicts
+            "this cluster already has {} with a different value",
+            counted(plan.conflicts, "key", "keys")
         );
         let mut error = CliError::new(ErrorKind::Conflict, message)
             .hint("nothing was changed; --overwrite replaces them with etcd's values");
@@ -74,6 +74,7 @@ async fn migrate(context: &CommandContext, arguments: &MigrateArguments, address
         .confirm("these keys will be copied into this cluster", arguments.yes)
         .await?;
 
+    sides.copy.overwrite = arguments.overwrite;
     let attempt = insecure_random_u64();
     let mut reconnector = Reconnector::new();
     let mut passes = 0;
@@ -172,7 +173,8 @@ async fn connect(
 ) -> Result<KeyMigrationSides, CliError> {
     let (source, source_cluster) = identified_source(arguments, addresses).await?;
     let destination = etcd_of(context).await?;
-    let copy = EtcdCopy::find(source, destination, source_cluster, arguments.overwrite).await;
+    // Without overwriting, so that the plan names the keys that --overwrite replaces.
+    let copy = EtcdCopy::find(source, destination, source_cluster, false).await;
     let mut sides = KeyMigrationSides {
         copy: copy.map_err(|error| failed(&error))?,
         source_cluster,
@@ -344,8 +346,8 @@ async fn done(
     }
     if found.conflicts > 0 {
         let message = format!(
-            "others have changed {} keys here meanwhile, which now differ",
-            found.conflicts
+            "others have changed {} here meanwhile",
+            counted(found.conflicts, "key", "keys")
         );
         let mut error = CliError::new(ErrorKind::Conflict, message).hint("all other keys are as in etcd");
         error.failure.causes.clone_from(&found.conflicting);

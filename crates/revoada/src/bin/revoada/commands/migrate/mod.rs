@@ -252,8 +252,8 @@ impl KeyMigrationPlan {
         if self.conflicts > 0 {
             let some = self.conflicting.join(", ");
             text.push_str(&format!(
-                "  {} exist here with a different value: {some}\n",
-                self.conflicts
+                "  {} here with a different value: {some}\n",
+                counted(self.conflicts, "exists", "exist")
             ));
         }
         for left in &self.left_behind {
