@@ -117,10 +117,15 @@ impl AuditQuery {
             let reference = line.reference.as_deref().unwrap_or_default();
             let with_group = reference.split(' ').next().unwrap_or_default();
             let kind = with_group.split(['.', '/']).next().unwrap_or_default();
+            let is_named = |kind: &str| {
+                wanted.eq_ignore_ascii_case(kind)
+                    || resource_of_kind(wanted) == kind
+                    || resource_of_kind(kind).eq_ignore_ascii_case(wanted)
+            };
+            // Nomad's API records `NomadJob` for the kind that commands call `Job`.
             wanted.eq_ignore_ascii_case(with_group)
-                || wanted.eq_ignore_ascii_case(kind)
-                || resource_of_kind(wanted) == kind
-                || resource_of_kind(kind).eq_ignore_ascii_case(wanted)
+                || is_named(kind)
+                || kind.strip_prefix("Nomad").is_some_and(is_named)
         };
         self.since_ms.is_none_or(|since_ms| line.time_ms >= since_ms)
             && self.user.as_ref().is_none_or(|user| *user == line.who)
@@ -297,4 +302,34 @@ pub fn read_page(folder: &Path, query: &AuditQuery) -> io::Result<AuditPage> {
     let [full, changes] = readers.map(|reader| reader.position);
     page.next = AuditCursor { full, changes };
     Ok(page)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_kind_selects_its_lines_by_every_name_that_commands_use() {
+        for (reference, kind, is_selected) in [
+            ("Deployment.apps prod/web", "deployment", true),
+            ("Deployment.apps prod/web", "Deployment.apps", true),
+            ("Deployment.apps prod/web", "deployments", true),
+            ("Deployment.apps prod/web", "web", false),
+            ("NomadJob default/web", "NomadJob", true),
+            ("NomadJob default/web", "Job", true),
+            ("NomadJob default/web", "jobs", true),
+            ("NomadVariable default/web", "Job", false),
+        ] {
+            let line = serde_json::json!({
+                "sequence": 1, "time_ms": 0, "who": "ada", "verb": "apply", "reference": reference, "outcome": "ok",
+                "previous": revoada_core::Digest::default(),
+            });
+            let query = AuditQuery {
+                kind: Some(kind.to_owned()),
+                ..AuditQuery::default()
+            };
+            let line = serde_json::from_value(line).unwrap();
+            assert_eq!(query.selects(&line), is_selected, "{kind} in {reference}");
+        }
+    }
 }
