@@ -91,3 +91,11 @@ fn a_snapshot_that_is_no_regular_file_is_not_called_damaged() {
     let ran = Folder::new().run(&["snapshot", "inspect", "/dev/null"]);
     assert!(ran.stderr.contains("is not a regular file"), "{}", ran.stderr);
 }
+
+#[test]
+fn an_empty_filter_does_not_release_all_data_of_a_job() {
+    for flag in ["--node", "--group"] {
+        let ran = Folder::new().run(&["job", "release-data", "db", flag, "", "--yes"]);
+        assert!(ran.code == 2 && ran.stderr.contains(flag), "{}", ran.stderr);
+    }
+}

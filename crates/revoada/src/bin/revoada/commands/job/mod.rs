@@ -18,6 +18,7 @@ pub mod submit;
 pub mod tasks;
 pub mod work;
 
+use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use revoada::client::nomad::NomadRequest;
 use revoada::client::nomad_json::{items, number, text};
@@ -110,10 +111,10 @@ pub struct ReleaseArguments {
     #[command(flatten)]
     job: NamedJob,
     /// Only the data of this group
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     group: Option<String>,
     /// Only the data on this node, by its name or id
-    #[arg(long, value_name = "NODE")]
+    #[arg(long, value_name = "NODE", value_parser = NonEmptyStringValueParser::new())]
     node: Option<String>,
     /// Does not ask for confirmation
     #[arg(long)]
