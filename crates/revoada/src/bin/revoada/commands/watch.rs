@@ -15,6 +15,7 @@ use revoada_core::error::ErrorKind;
 use revoada_core::resource::ResourceRef;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::job::documents;
 use super::kinds::KindArgument;
 use super::list::LabelText;
 use super::target::{self, NamespaceFilterArguments};
@@ -71,8 +72,11 @@ pub async fn run(context: &CommandContext, arguments: WatchArguments) -> Command
     }
     let name = kind.name(name.as_ref())?;
     target::check(&kind.typed, namespaces.namespace.as_deref(), name.as_deref())?;
+    let means_jobs = documents::is_meant(context, &kind.typed).await?;
     let kind = kind.resolve(context, None, false).await?;
-    if !kind.is_there {
+    if means_jobs {
+        note("warning: a watch lacks the jobs that run: `revoada job list` has them");
+    } else if !kind.is_there {
         note(format!("no {} exists yet", kind.kind));
     }
     let mut request = WatchResources {

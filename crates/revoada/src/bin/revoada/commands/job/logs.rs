@@ -62,6 +62,13 @@ pub async fn run(context: &CommandContext, chosen: &ChosenTasks<'_>, arguments: 
         .named
         .scoped(NomadRequest::get(&["job", &chosen.named.name, "allocations"]));
     let first = api::call(context, &request).await?;
+    if let Some(prefix) = &arguments.of.alloc
+        && chosen.allocations(&first.body).is_empty()
+    {
+        let message = format!("the job {:?} has no allocation {prefix:?}", chosen.named.name);
+        let hint = format!("`revoada job status {}` lists them", chosen.named.as_arguments());
+        return Err(CliError::new(ErrorKind::NotFound, message).hint(hint));
+    }
     let copies = |group: &Value| match text(&chosen.job["Type"]) {
         _ if chosen.is_one_allocation() => 1,
         "system" | "sysbatch" => 2,
