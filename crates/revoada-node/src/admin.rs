@@ -519,6 +519,11 @@ impl<R: Runtime> ClusterAdmin for NodeAdmin<R> {
     }
 
     async fn recover(&self, reason: &str) -> Result<(), AdminError> {
+        let bytes_max = limits::RECOVERY_REASON_BYTES_MAX;
+        if reason.len() > bytes_max {
+            let what = format!("the reason has more than {bytes_max} bytes: shorten it");
+            return Err(AdminError::Invalid { what, source: None });
+        }
         if let Some(why) = self.recovery_refusal().await {
             return Err(AdminError::Refused {
                 node: self.name.clone(),

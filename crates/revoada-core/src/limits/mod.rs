@@ -383,6 +383,8 @@ pub const BOOTSTRAP_GRACE_MS: u64 = 5_000;
 pub const BOOTSTRAP_REFUSED_PAUSE_MS_MAX: u64 = 2_000;
 /// Least time after its own start at which a node considers another one dead that never sent it anything, in milliseconds.
 pub const FIRST_CONTACT_GRACE_MS: u64 = 3_000;
+/// The longest reason for a recovery, in bytes: it has to fit into a block of the chain.
+pub const RECOVERY_REASON_BYTES_MAX: usize = 8 << 10;
 /// Maximum number of log entries that a node may lack to count as caught up.
 pub const CAUGHT_UP_LAG_MAX: u64 = 99;
 /// Maximum number of successive plans of a leader in one tick.

@@ -326,6 +326,9 @@ fn a_recovered_node_serves_when_the_command_returns_and_the_others_rejoin() {
     let endpoint = format!("--endpoint={}", cluster.path("cluster/nodes/node-2").display());
     let other = cluster.run(&["recover", "--quorum-lost", "--from", "node-1", "--yes", &endpoint]);
     assert!(other.stderr.contains("node-2 cannot be recovered"), "{}", other.stderr);
+    let reason = format!("--reason={}", "x".repeat(20_000));
+    let long = cluster.run(&["recover", "--quorum-lost", "--from", "node-2", "--yes", &reason]);
+    assert!(long.code == 2 && long.stderr.contains("shorten it"), "{}", long.stderr);
     let recovered = cluster.run(&["recover", "--quorum-lost", "--from", "node-2", "--yes"]);
     assert_eq!(recovered.code, 0, "{}", recovered.stderr);
     let status = cluster.json(&["status"]);
