@@ -194,7 +194,7 @@ impl Drop for RealEtcd {
 }
 
 /// The program, speaking with the first node.
-fn revoada(cluster: &TestCluster, words: &[&str]) -> Command {
+pub fn revoada(cluster: &TestCluster, words: &[&str]) -> Command {
     let mut command = Command::new(program());
     command
         .arg("--endpoint")
@@ -205,14 +205,14 @@ fn revoada(cluster: &TestCluster, words: &[&str]) -> Command {
     command
 }
 
-async fn ran(mut command: Command) -> Output {
+pub async fn ran(mut command: Command) -> Output {
     tokio::task::spawn_blocking(move || command.output().unwrap())
         .await
         .unwrap()
 }
 
 /// Runs a command that must succeed, and returns the JSON that it prints.
-async fn json_of(cluster: &TestCluster, words: &[&str]) -> Value {
+pub async fn json_of(cluster: &TestCluster, words: &[&str]) -> Value {
     let output = ran(revoada(cluster, &[words, &["-o", "json"]].concat())).await;
     assert!(output.status.success(), "revoada {words:?}: {output:?}");
     serde_json::from_slice(&output.stdout).unwrap()
@@ -482,48 +482,6 @@ async fn a_migration_resumes_after_its_source_etcd_was_killed() {
         again.status.success() && warning.contains("keeps 2 keys that etcd lacks"),
         "{again:?}"
     );
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_migration_copies_the_keys_of_etcd_3_4_and_reports_its_users() {
-    let etcd = match RealEtcd::start_old() {
-        Ok(etcd) => etcd,
-        Err(missing) => return not_run("a migration from etcd 3.4", &missing),
-    };
-    let source = etcd.ctl().await.unwrap();
-    source.run(&["put", "key", "value"]);
-    source.run(&["user", "add", "ada:secret"]);
-    let cluster = TestCluster::start_with_etcd("solo", 1).await;
-    let from = format!("etcd://{}", etcd.address());
-    let migrate = ["migrate", "--yes", "--from", &from];
-
-    let refused = ran(revoada(&cluster, &migrate)).await;
-    assert!(
-        String::from_utf8_lossy(&refused.stderr).contains("users ada"),
-        "{refused:?}"
-    );
-    json_of(&cluster, &[&migrate[..], &["--without-users"]].concat()).await;
-    let here = Ctl::of(cluster.etcd_endpoint_list()).unwrap();
-    assert_eq!(here.run(&["get", "", "--prefix"]), "key\nvalue\n");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_migration_with_overwrite_names_the_keys_that_it_replaces() {
-    let etcd = match RealEtcd::start() {
-        Ok(etcd) => etcd,
-        Err(missing) => return not_run("a migration that overwrites", &missing),
-    };
-    etcd.ctl().await.unwrap().run(&["put", "key", "theirs"]);
-    let cluster = TestCluster::start_with_etcd("solo", 1).await;
-    let here = Ctl::of(cluster.etcd_endpoint_list()).unwrap();
-    here.run(&["put", "key", "ours"]);
-    let from = format!("etcd://{}", etcd.address());
-
-    let plan = json_of(&cluster, &["migrate", "--from", &from, "--overwrite", "--plan"]).await;
-    assert!(plan["conflicts"] == 1 && plan["conflicting"][0] == "key", "{plan}");
-    assert_eq!(here.run(&["get", "key"]), "key\nours\n");
-    json_of(&cluster, &["migrate", "--from", &from, "--overwrite", "--yes"]).await;
-    assert_eq!(here.run(&["get", "key"]), "key\ntheirs\n");
 }
 
 #[tokio::test(flavor = "multi_thread")]

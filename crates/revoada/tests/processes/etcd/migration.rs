@@ -1,4 +1,4 @@
-//! Migrations from a running etcd that lose a connection at a chosen step.
+//! Migrations from a running etcd: with a connection lost at a chosen step, from an old version, and over existing keys.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::process::Command;
 
-use super::backup::{Ctl, RealEtcd};
+use super::backup::{Ctl, RealEtcd, json_of, ran, revoada};
 use crate::support::{PATIENCE, TestCluster, not_run, program};
 
 const RECORD_PREFIX: &str = "revoada.migrate/";
@@ -204,4 +204,46 @@ async fn a_migration_exits_if_it_reconnects_to_another_etcd_cluster() {
     assert!(error.contains("another etcd cluster"), "{error}");
     assert!(error.contains("an address of the original cluster"), "{error}");
     assert_eq!(here.run(&["get", "foreign"]), "");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_migration_copies_the_keys_of_etcd_3_4_and_reports_its_users() {
+    let etcd = match RealEtcd::start_old() {
+        Ok(etcd) => etcd,
+        Err(missing) => return not_run("a migration from etcd 3.4", &missing),
+    };
+    let source = etcd.ctl().await.unwrap();
+    source.run(&["put", "key", "value"]);
+    source.run(&["user", "add", "ada:secret"]);
+    let cluster = TestCluster::start_with_etcd("solo", 1).await;
+    let from = format!("etcd://{}", etcd.address());
+    let migrate = ["migrate", "--yes", "--from", &from];
+
+    let refused = ran(revoada(&cluster, &migrate)).await;
+    assert!(
+        String::from_utf8_lossy(&refused.stderr).contains("users ada"),
+        "{refused:?}"
+    );
+    json_of(&cluster, &[&migrate[..], &["--without-users"]].concat()).await;
+    let here = Ctl::of(cluster.etcd_endpoint_list()).unwrap();
+    assert_eq!(here.run(&["get", "", "--prefix"]), "key\nvalue\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_migration_with_overwrite_names_the_keys_that_it_replaces() {
+    let etcd = match RealEtcd::start() {
+        Ok(etcd) => etcd,
+        Err(missing) => return not_run("a migration that overwrites", &missing),
+    };
+    etcd.ctl().await.unwrap().run(&["put", "key", "theirs"]);
+    let cluster = TestCluster::start_with_etcd("solo", 1).await;
+    let here = Ctl::of(cluster.etcd_endpoint_list()).unwrap();
+    here.run(&["put", "key", "ours"]);
+    let from = format!("etcd://{}", etcd.address());
+
+    let plan = json_of(&cluster, &["migrate", "--from", &from, "--overwrite", "--plan"]).await;
+    assert!(plan["conflicts"] == 1 && plan["conflicting"][0] == "key", "{plan}");
+    assert_eq!(here.run(&["get", "key"]), "key\nours\n");
+    json_of(&cluster, &["migrate", "--from", &from, "--overwrite", "--yes"]).await;
+    assert_eq!(here.run(&["get", "key"]), "key\ntheirs\n");
 }
