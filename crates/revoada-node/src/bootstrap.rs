@@ -58,11 +58,19 @@ pub(crate) async fn run<R: Runtime>(
     let (mut has_grown, mut has_reported_loss) = (false, false);
     let mut refusals = LoggedRefusals::new();
     let mut pause = BootstrapPause::new();
+    let mut bootstrapped_since = None;
     loop {
         if consensus.position().index > 0 {
             return;
         }
-        let (answers, refused) = ask(&seeds.addresses().await, &peers, &mut refusals).await;
+        let mut addresses = seeds.addresses().await;
+        // The seeds may be too few to confirm a disk. Only first voters ask the other members, and in a running cluster
+        // only briefly: there may be a thousand, and a wiped disk is never confirmed.
+        if first_voters.contains(&me) && bootstrapped_since.is_none_or(|since| elapsed::<R>(since) < grace) {
+            let is_other_member = |id: &NodeId| cluster_file.initial_members().contains_key(id) && *id != me;
+            addresses.extend(peers.book().addresses_of(is_other_member).into_values());
+        }
+        let (answers, refused) = ask(&addresses, &peers, &mut refusals).await;
         let now = InstantOf::<R>::now();
         let contacted_now = answers.keys().map(|id| (*id, now));
         direct_contacts.lock().bootstrap_answers.extend(contacted_now);
@@ -90,6 +98,9 @@ pub(crate) async fn run<R: Runtime>(
             tracing::warn!(error = %ErrorChain(&error), "cannot store that other members have confirmed this disk");
         }
         let bootstrapped = answers.values().any(|hello| hello.bootstrapped);
+        if bootstrapped {
+            bootstrapped_since.get_or_insert(now);
+        }
         if bootstrapped && !first_voters.contains(&me) {
             // It has no part in bootstrapping, and in a large cluster it never receives a log.
             return;
@@ -218,7 +229,7 @@ const fn confirmations_min(members: usize) -> usize {
 /// Refusals that were logged already: each is logged once, and not at every attempt.
 type LoggedRefusals = BTreeMap<SocketAddr, String>;
 
-/// Contacts all seeds. Returns the answers by node, and the refusals between seeds and this node.
+/// Contacts all of these seeds. Returns the answers by node, and the refusals between seeds and this node.
 async fn ask<R: Runtime>(
     seeds: &BTreeSet<SocketAddr>,
     peers: &PeerLinks<R>,

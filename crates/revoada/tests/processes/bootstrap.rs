@@ -46,6 +46,19 @@ async fn no_node_waits_if_all_initial_members_run() {
     }
 }
 
+#[tokio::test]
+async fn one_seed_is_enough_to_bootstrap_five_initial_members() {
+    let mut cluster = TestCluster::prepare("cluster-3m-nw", 5);
+    let seed = cluster.nodes[0].config.listen;
+    for node in &mut cluster.nodes {
+        node.config.seeds = [seed].into_iter().collect();
+    }
+    cluster.start_all();
+    cluster.settled().await;
+    cluster.apply_patiently(4, "first", "kept").await;
+    assert_eq!(cluster.content(0, "first", false).await.unwrap(), "kept");
+}
+
 /// Their logs accept nothing more, and before the bootstrap there is no next write by which Raft would notice.
 #[tokio::test]
 async fn initial_members_whose_disks_fail_before_the_bootstrap_report_it_and_join_after_the_repair() {
