@@ -7,6 +7,7 @@ use clap::{Args, Subcommand};
 use revoada::node::{CertsStatus, KUBECONFIG_EXTENSION, KubeconfigMade, KubeconfigWanted};
 use revoada::store::admin::kubernetes::UserKubeconfigWanted;
 use revoada_core::error::ErrorKind;
+use revoada_core::text::shell_word;
 use revoada_net::durable_file::{self, FileReaders};
 use serde_json::{Value, json};
 
@@ -100,7 +101,7 @@ pub async fn run(context: &CommandContext, arguments: &KubeconfigArguments) -> C
         .map_err(|error| CliError::file(format!("cannot write {}", file.display()), &error))?;
     let file = std::path::absolute(file).unwrap_or_else(|_| file.clone());
     let value = json!({"file": file.display().to_string()});
-    let line = format!("export KUBECONFIG={}\n", file.display());
+    let line = format!("export KUBECONFIG={}\n", shell_word(&file.to_string_lossy()));
     context.out.value(&value, || line)?;
     Ok(CommandExit::Done)
 }

@@ -6,6 +6,7 @@ use revoada_core::Role;
 use revoada_core::error::ErrorKind;
 use revoada_core::payloads::ProgramState;
 use revoada_core::roles::{MemberLiveness, NodeState};
+use revoada_core::text::shell_word;
 use revoada_store::admin::untrusted::{LocalUntrustedStatus, UntrustedNodeStatus};
 use revoada_store::admin::{ClusterStatus, NodeStatus, QuorumState};
 
@@ -77,7 +78,9 @@ pub fn for_etcdctl(status: &ClusterStatus) -> String {
     // A status without Raft members cannot rule out any node.
     let has_replicas = status.nodes.iter().any(is_replica);
     let readable = status.nodes.iter().filter(|node| !has_replicas || is_replica(node));
-    let urls: Vec<&str> = readable.filter_map(|node| node.etcd.as_deref()).collect();
+    let urls: Vec<String> = readable
+        .filter_map(|node| node.etcd.as_deref().map(shell_word))
+        .collect();
     match urls.as_slice() {
         [] => String::new(),
         urls => format!("export ETCDCTL_ENDPOINTS={}\n", urls.join(",")),
@@ -457,6 +460,15 @@ node-3  worker         active  alive  standby  0    1m01s  0.1.0
             node.etcd = Some(format!("http://127.0.0.1:{port}"));
         }
         let line = "export ETCDCTL_ENDPOINTS=http://127.0.0.1:1,http://127.0.0.1:2\n";
+        assert_eq!(for_etcdctl(&status), line);
+    }
+
+    #[test]
+    fn an_advertised_endpoint_stays_text_in_a_shell() {
+        let mut status = example();
+        status.nodes[0].etcd = Some("a; $(b)".to_owned());
+        status.nodes[1].etcd = Some("http://[::1]:2".to_owned());
+        let line = "export ETCDCTL_ENDPOINTS='a; $(b)','http://[::1]:2'\n";
         assert_eq!(for_etcdctl(&status), line);
     }
 

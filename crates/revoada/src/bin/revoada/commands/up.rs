@@ -18,6 +18,7 @@ use revoada_core::declaration::{
 };
 use revoada_core::error::ErrorKind;
 use revoada_core::roles::NodeState;
+use revoada_core::text::shell_word;
 use revoada_net::durable_file::{self, FileReaders};
 use revoada_store::admin::{ClusterStatus, NodeStatus};
 use serde::Serialize;
@@ -481,7 +482,7 @@ fn next_steps(
     let dir = if context.dir.as_os_str() == "./.revoada" || std::env::var_os("REVOADA_DIR").is_some() {
         String::new()
     } else {
-        format!(" --dir {}", context.dir.display())
+        format!(" --dir {}", shell_word(&context.dir.to_string_lossy()))
     };
     let victim = status.cluster.leader.as_deref().unwrap_or("node-1");
     // Only if there is a node that could take over.
