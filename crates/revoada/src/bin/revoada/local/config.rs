@@ -18,6 +18,9 @@ use super::record::{LocalClusterRecord, NodeEntry};
 use crate::failure::CliError;
 use crate::output::note;
 
+/// Fields that stay as typed, like those of `jobs.meta`, even if YAML would read `1.10` or `yes` as another type.
+const LABELS: [&str; 5] = ["zone", "rack", "jobs.class", "jobs.datacenter", "jobs.pool"];
+
 /// A value of a config file.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(untagged)]
@@ -48,9 +51,13 @@ fn parse_argument(argument: &str) -> Result<(Vec<String>, NodeConfigValue), CliE
     if path.iter().any(String::is_empty) {
         return Err(wrong("has no name before the ="));
     }
-    let value = match value {
-        "" => text(""),
-        value => serde_saphyr::from_str(value).unwrap_or_else(|_| text(value)),
+    let is_label = LABELS.contains(&key) || key.starts_with("jobs.meta.");
+    let value = match serde_saphyr::from_str(value) {
+        _ if value.is_empty() => text(""),
+        Ok(NodeConfigValue::Flag(_) | NodeConfigValue::Number(_) | NodeConfigValue::Fraction(_)) if is_label => {
+            text(value)
+        }
+        parsed => parsed.unwrap_or_else(|_| text(value)),
     };
     Ok((path, value))
 }
@@ -252,6 +259,22 @@ mod tests {
             matches!(&back["limits"], NodeConfigValue::Fields(fields) if fields["depth"] == NodeConfigValue::Number(3))
         );
         assert!(matches!(&back["http"], NodeConfigValue::Fields(fields) if fields["listen"] == text("127.0.0.1:0")));
+    }
+
+    #[test]
+    fn a_label_reaches_the_node_as_it_was_typed() {
+        let folder = LocalClusterFolder::new(Path::new("/tmp/c")).unwrap();
+        let record = record(&[
+            "rack=010",
+            "jobs.meta.version=1.10",
+            "jobs.meta.ssd=yes",
+            "jobs.class='0x10'",
+        ]);
+        let config: NodeConfig = serde_saphyr::from_str(&yaml(&folder, &record, &record.nodes[0]).unwrap()).unwrap();
+        assert_eq!(config.rack.as_deref(), Some("010"));
+        let jobs = config.jobs.unwrap();
+        assert_eq!([&jobs.meta["version"], &jobs.meta["ssd"]], ["1.10", "yes"]);
+        assert_eq!(jobs.class.as_deref(), Some("0x10"));
     }
 
     #[test]
