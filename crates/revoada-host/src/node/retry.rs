@@ -118,7 +118,7 @@ impl<'a> NodeRetry<'a> {
             return false;
         }
         if self.reported.as_ref() != Some(&why) {
-            tracing::error!(why, "this node has left its cluster, and {}", retries());
+            tracing::error!(why, "this node cannot run, and {}", retries());
             self.reported = Some(why);
         } else {
             tracing::info!(why, "this node still cannot start");
