@@ -9,6 +9,7 @@ use revoada_core::FeatureLevel;
 use revoada_core::cluster_file::{ClusterFile, InitialMember};
 use revoada_core::declaration::{ClusterDeclaration, DeclarationFormat, FaceKind, prescribed_for};
 use revoada_core::error::ErrorKind;
+use revoada_core::text::shell_word;
 use revoada_mesh::identity::load_or_create;
 use revoada_net::durable_file::FileReaders;
 use revoada_net::random::random_bytes;
@@ -286,7 +287,7 @@ pub fn note_reboots(folders: &MachineFolders, boots: bool) {
         let config = folders.config();
         note(format!(
             "the node runs in the background; after a reboot, run `revoada node --config {}`",
-            config.display()
+            shell_word(&config.to_string_lossy())
         ));
     }
 }

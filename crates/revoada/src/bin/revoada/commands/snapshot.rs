@@ -14,7 +14,7 @@ use revoada_core::FeatureLevel;
 use revoada_core::declaration::BackendKind;
 use revoada_core::error::ErrorKind;
 use revoada_core::snapshot::SnapshotContent;
-use revoada_core::text::{byte_size, counted};
+use revoada_core::text::{byte_size, counted, shell_word};
 use revoada_net::durable_file::{DurableFile, FileReaders};
 use revoada_store::{VerifiedSnapshot, describe_contents, verify_snapshot};
 use serde::Serialize;
@@ -314,7 +314,7 @@ async fn restore(context: &CommandContext, path: &Path, with_users: bool, yes: b
             // The error names the resource. Another system has its own kinds, and takes the whole file or nothing.
             true => error.hint(format!(
                 "`revoada migrate --from {}` copies the resources that the backend accepts, and lists the others",
-                path.display()
+                shell_word(&path.to_string_lossy())
             )),
             false => error,
         }

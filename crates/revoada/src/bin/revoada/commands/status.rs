@@ -14,7 +14,7 @@ use super::declare::{self, NEXT_AFTER_REFUSAL};
 use crate::connect::CommandContext;
 use crate::failure::{CommandExit, CommandOutcome};
 use crate::node_client;
-use crate::output::{TableCell, TextStyle, TextTable, paint};
+use crate::output::{TableCell, TextStyle, TextTable, paint, printable};
 
 pub async fn run(context: &CommandContext) -> CommandOutcome {
     let status = match context.find().await {
@@ -94,13 +94,13 @@ pub fn render(status: &ClusterStatus, colour: bool) -> String {
         format!(
             "resources are stored in {}: {}\n",
             backend.name,
-            paint(&backend.detail, style, colour)
+            paint(&printable(&backend.detail), style, colour)
         )
     });
     let warnings = status
         .warnings
         .iter()
-        .map(|warning| paint(&warning.detail, TextStyle::Bad, colour) + "\n");
+        .map(|warning| paint(&printable(&warning.detail), TextStyle::Bad, colour) + "\n");
     let warnings: String = warnings.collect();
     format!(
         "{}\n{backend}{}{warnings}{}{}{}",
@@ -121,6 +121,7 @@ fn outdated(status: &ClusterStatus, colour: bool) -> String {
         .map(|node| node.name.as_str())
         .collect();
     if let Some(refusal) = declare::refusal(status) {
+        let refusal = printable(&refusal);
         return paint(&format!("{refusal}\n  {NEXT_AFTER_REFUSAL}"), TextStyle::Bad, colour) + "\n";
     }
     if names.is_empty() {
@@ -145,7 +146,7 @@ pub fn upgrade_text(status: &ClusterStatus, colour: bool) -> String {
     }
     let waits = upgrade.waits_for.iter().map(|outdated| {
         let line = format!("the upgrade is waiting for {}: {}", outdated.node, outdated.why);
-        paint(&line, TextStyle::Warn, colour) + "\n"
+        paint(&printable(&line), TextStyle::Warn, colour) + "\n"
     });
     waits.collect()
 }
@@ -461,6 +462,22 @@ node-3  worker         active  alive  standby  0    1m01s  0.1.0
         }
         let line = "export ETCDCTL_ENDPOINTS=http://127.0.0.1:1,http://127.0.0.1:2\n";
         assert_eq!(for_etcdctl(&status), line);
+    }
+
+    #[test]
+    fn a_text_from_another_node_cannot_start_a_line() {
+        let mut status = example();
+        status.cluster.upgrade = Some(UpgradeStatus {
+            to: 1,
+            waits_for: vec![OutdatedNode {
+                node: "node-2".to_owned(),
+                version: "0.1.0".to_owned(),
+                why: "a\nexport B=c".to_owned(),
+            }],
+        });
+        status.nodes[0].refused = Some("a\nexport B=c".to_owned());
+        let text = render(&status, false);
+        assert_eq!(text.matches("a\\nexport B=c").count(), 2, "{text}");
     }
 
     #[test]

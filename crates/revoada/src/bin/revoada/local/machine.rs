@@ -135,7 +135,7 @@ impl MachineFolders {
         let message = format!("{name} has its data in {folder}, and this command manages only {usual}");
         Err(CliError::new(ErrorKind::Conflict, message).hint(format!(
             "`revoada node --config {}` starts the node; to leave, run `revoada remove {name}` and delete its files",
-            self.config().display()
+            shell_word(&self.config().to_string_lossy())
         )))
     }
 

@@ -12,7 +12,7 @@ use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::protocol::Role;
 
-use super::tasks::ChosenTasks;
+use super::tasks::{ChosenTasks, selecting_flags};
 use crate::commands::pods::{self, ExecArguments};
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
@@ -110,7 +110,7 @@ fn running_task<'v>(chosen: &ChosenTasks<'_>, all: &'v Value) -> Result<(&'v Val
         ))),
         _ => {
             let mut error = CliError::invalid("the job runs several tasks; select one with:");
-            let choice = |(one, task): &(&Value, &str)| format!("--group {} -c {task}", text(&one["TaskGroup"]));
+            let choice = |(one, task): &(&Value, &str)| selecting_flags(text(&one["TaskGroup"]), task);
             error.failure.causes = running.iter().map(choice).collect();
             Err(error)
         }

@@ -3,6 +3,7 @@
 use revoada::client::nomad_json::{fields, items, text};
 use revoada_core::error::ErrorKind;
 use revoada_core::resource::KindSelector;
+use revoada_core::text::shell_word;
 use serde_json::Value;
 
 use super::api::{self, NamedJob};
@@ -67,7 +68,7 @@ impl<'a> ChosenTasks<'a> {
         if self.declared().next().is_some() {
             return Ok(self);
         }
-        let all = tasks_of(&self.job).map(|task| format!("--group {} -c {}", text(&task.group["Name"]), task.name));
+        let all = tasks_of(&self.job).map(|task| selecting_flags(text(&task.group["Name"]), task.name));
         let mut error = CliError::invalid(format!("{} has no such group or task; select one with:", self.of.pod));
         error.failure.causes = all.collect();
         Err(error)
@@ -106,6 +107,11 @@ impl<'a> ChosenTasks<'a> {
             .filter(|(task, _)| self.has(group, task))
             .collect()
     }
+}
+
+/// Returns the flags that select a task, for a shell.
+pub fn selecting_flags(group: &str, task: &str) -> String {
+    format!("--group {} -c {}", shell_word(group), shell_word(task))
 }
 
 fn tasks_of(job: &Value) -> impl Iterator<Item = DeclaredTask<'_>> {
