@@ -97,10 +97,11 @@ pub fn render(status: &ClusterStatus, colour: bool) -> String {
             paint(&printable(&backend.detail), style, colour)
         )
     });
-    let warnings = status
-        .warnings
-        .iter()
-        .map(|warning| paint(&printable(&warning.detail), TextStyle::Bad, colour) + "\n");
+    // A detail can begin with another node's text, which must not start a line: users pass one line to `eval`.
+    let warnings = status.warnings.iter().map(|warning| {
+        let detail = printable(warning.detail.trim_start_matches("warning: "));
+        paint(&format!("warning: {detail}"), TextStyle::Bad, colour) + "\n"
+    });
     let warnings: String = warnings.collect();
     format!(
         "{}\n{backend}{}{warnings}{}{}{}",
@@ -476,8 +477,16 @@ node-3  worker         active  alive  standby  0    1m01s  0.1.0
             }],
         });
         status.nodes[0].refused = Some("a\nexport B=c".to_owned());
+        let check = revoada_store::HealthCheck {
+            name: "refused".to_owned(),
+            ok: false,
+            detail: "export A=a\nexport B=c".to_owned(),
+        };
+        status.warnings = vec![check.clone()];
+        status.backend = Some(check);
         let text = render(&status, false);
-        assert_eq!(text.matches("a\\nexport B=c").count(), 2, "{text}");
+        assert_eq!(text.matches("a\\nexport B=c").count(), 4, "{text}");
+        assert!(!text.lines().any(|line| line.starts_with("export")), "{text}");
     }
 
     #[test]
@@ -600,11 +609,12 @@ node-3  2026-12-24T03:00:01.250Z  quarantined (flapping: down 4 times within 10
             ok: false,
             detail: "the clock of node-2 is 1h behind most others: set it".to_owned(),
         }];
+        let passing = revoada_store::HealthCheck::warning("content", "2 files lack a copy");
+        status.warnings.push(passing);
         let text = render(&status, false);
-        assert!(
-            text.contains("no failure\nthe clock of node-2 is 1h behind most others: set it\nNAME"),
-            "{text}"
-        );
+        let lines = "no failure\nwarning: the clock of node-2 is 1h behind most others: set it\n\
+                     warning: 2 files lack a copy\nNAME";
+        assert!(text.contains(lines), "{text}");
     }
 
     #[test]

@@ -14,6 +14,7 @@ use revoada::node::rollout::{
 use revoada_content::ContentError;
 use revoada_core::FeatureLevel;
 use revoada_core::error::ErrorKind;
+use revoada_core::text::shell_word;
 use revoada_core::timestamp::milliseconds;
 use revoada_store::admin::ClusterStatus;
 use serde_json::{Value, json};
@@ -142,7 +143,8 @@ fn parse(status: Value) -> Result<Option<RolloutStatus>, CliError> {
 }
 
 fn sign_hint(program: &Path) -> String {
-    format!("sign the program with `minisign -S -m {}`", program.display())
+    let program = shell_word(&program.to_string_lossy());
+    format!("sign the program with `minisign -S -m {program}`")
 }
 
 fn read_signature(program: &Path, given: Option<&Path>) -> Result<String, CliError> {
