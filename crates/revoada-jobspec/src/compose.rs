@@ -96,8 +96,7 @@ pub fn compose_job_name(input: ComposeInput<'_>) -> Result<String, InvalidJob> {
     let file = yaml::parse(input.text).map_err(one_problem)?;
     let report = ComposeReport::default();
     let variables = variables::of_project(input, &report);
-    let is_named = input.project_name.is_some_and(|name| !name.is_empty());
-    if !is_named && !input.environment.contains_key(project::NAME_VARIABLE) {
+    if project::given_name(input, input.environment).is_none() {
         report.finish()?;
     }
     project::name(input, &file, &variables).map_err(one_problem)

@@ -14,11 +14,16 @@ use super::{ComposeInput, ComposeJob, DOLLAR_KEY, container, ports, scheduling, 
 /// The variable with the name of the project.
 pub const NAME_VARIABLE: &str = "COMPOSE_PROJECT_NAME";
 
+/// Returns the name that the user has set outside the Compose file. An empty one counts as none.
+pub fn given_name<'a>(input: ComposeInput<'a>, variables: &'a StringMap) -> Option<&'a str> {
+    let given = input.project_name.or(variables.get(NAME_VARIABLE).map(String::as_str));
+    given.filter(|name| !name.is_empty())
+}
+
 /// Returns the name of the project, which is the id of its job.
 pub fn name(input: ComposeInput<'_>, file: &Value, variables: &StringMap) -> Result<String, String> {
     let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || matches!(c, '_' | '-');
-    let given = input.project_name.or(variables.get(NAME_VARIABLE).map(String::as_str));
-    let name = match (given.filter(|name| !name.is_empty()), file["name"].as_str()) {
+    let name = match (given_name(input, variables), file["name"].as_str()) {
         (Some(name), _) => name.to_owned(),
         (None, Some(name)) => variables::substitute(name, variables).map_err(|why| format!("name: {why}"))?,
         (None, None) => {

@@ -90,10 +90,10 @@ fn service(keys: &str) -> String {
 #[test]
 fn a_job_has_no_name_if_the_file_that_may_set_it_is_missing() {
     let project = ComposeProject::new(&[("other.env", "COMPOSE_PROJECT_NAME=other\n")], &[]);
-    let name = |env_file, project_name| {
+    let name_with = |environment: &_, env_file, project_name| {
         let input = ComposeInput {
             text: "services: {}",
-            environment: &project.environment,
+            environment,
             files: &ComposeFolder(project.folder.path().to_owned()),
             folder_name: "shop",
             project_name,
@@ -102,10 +102,15 @@ fn a_job_has_no_name_if_the_file_that_may_set_it_is_missing() {
         };
         compose_job_name(input).unwrap_or_else(|invalid| invalid.problems.join("\n"))
     };
+    let name = |env_file, project_name| name_with(&project.environment, env_file, project_name);
     assert_eq!(name(None, None), "shop");
     assert_eq!(name(Some("other.env"), None), "other");
     assert_eq!(name(Some("typo.env"), None), "typo.env: does not exist");
     assert_eq!(name(Some("typo.env"), Some("given")), "given");
+    for (value, expected) in [("given", "given"), ("", "typo.env: does not exist")] {
+        let environment = StringMap::from([("COMPOSE_PROJECT_NAME".to_owned(), value.to_owned())]);
+        assert_eq!(name_with(&environment, Some("typo.env"), None), expected);
+    }
 }
 
 #[test]

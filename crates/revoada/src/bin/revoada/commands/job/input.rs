@@ -125,7 +125,7 @@ impl ComposeDocument {
     fn read<T>(
         &self,
         arguments: &ComposeArguments,
-        read: fn(ComposeInput<'_>) -> Result<T, InvalidJob>,
+        read: impl FnOnce(ComposeInput<'_>) -> Result<T, CliError>,
     ) -> Result<T, CliError> {
         let folder = self.folder()?;
         let absolute = |path: &PathBuf| std::path::absolute(path).map_err(|error| CliError::unreadable(path, &error));
@@ -140,17 +140,24 @@ impl ComposeDocument {
             profiles: &arguments.profiles,
             env_file: env_file.as_deref(),
         };
-        read(input).map_err(|invalid| cannot_run(&self.described(), invalid))
+        read(input)
     }
 
     /// Returns the name of its job.
     pub fn named(&self, arguments: &ComposeArguments, namespace: Option<&str>) -> Result<NamedJob, CliError> {
-        Ok(NamedJob::new(&self.read(arguments, compose_job_name)?, namespace))
+        let unnamed = |invalid: InvalidJob| {
+            let mut error = CliError::invalid(format!("cannot tell which job {} describes", self.described()));
+            error.failure.causes = invalid.problems;
+            error.hint("correct the file; with --project-name, no file with variables is needed")
+        };
+        let name = self.read(arguments, |input| compose_job_name(input).map_err(unnamed))?;
+        Ok(NamedJob::new(&name, namespace))
     }
 
     /// Translates it.
     pub fn prepare(&self, arguments: &ComposeArguments, namespace: Option<&str>) -> Result<PreparedJob, CliError> {
-        let mut translated = self.read(arguments, translate_compose)?;
+        let refused = |invalid| cannot_run(&self.described(), invalid);
+        let mut translated = self.read(arguments, |input| translate_compose(input).map_err(refused))?;
         let extension = self.path.extension().unwrap_or_default().to_string_lossy();
         let other = self.path.with_extension(format!("override.{extension}"));
         if other.exists() {
