@@ -43,6 +43,13 @@ fn text(text: impl Into<String>) -> NodeConfigValue {
     NodeConfigValue::Text(text.into())
 }
 
+/// Reads a YAML map whose values stay as typed.
+fn label_map(yaml: &str) -> Option<NodeConfigValue> {
+    let labels: BTreeMap<String, String> = serde_saphyr::from_str(yaml).ok()?;
+    let fields = labels.into_iter().map(|(key, label)| (key, text(label)));
+    Some(NodeConfigValue::Fields(fields.collect()))
+}
+
 /// A `K=V` of `--node-arg`: dots in K lead into fields of fields, V is read as YAML.
 fn parse_argument(argument: &str) -> Result<(Vec<String>, NodeConfigValue), CliError> {
     let wrong = |why: &str| CliError::invalid(format!("--node-arg {argument:?} {why}")).hint("--node-arg zone=a");
@@ -57,6 +64,7 @@ fn parse_argument(argument: &str) -> Result<(Vec<String>, NodeConfigValue), CliE
         Ok(NodeConfigValue::Flag(_) | NodeConfigValue::Number(_) | NodeConfigValue::Fraction(_)) if is_label => {
             text(value)
         }
+        Ok(fields @ NodeConfigValue::Fields(_)) if key == "jobs.meta" => label_map(value).unwrap_or(fields),
         parsed => parsed.unwrap_or_else(|_| text(value)),
     };
     Ok((path, value))
@@ -266,6 +274,7 @@ mod tests {
         let folder = LocalClusterFolder::new(Path::new("/tmp/c")).unwrap();
         let record = record(&[
             "rack=010",
+            "jobs.meta={kernel: 6.10}",
             "jobs.meta.version=1.10",
             "jobs.meta.ssd=yes",
             "jobs.class='0x10'",
@@ -274,6 +283,7 @@ mod tests {
         assert_eq!(config.rack.as_deref(), Some("010"));
         let jobs = config.jobs.unwrap();
         assert_eq!([&jobs.meta["version"], &jobs.meta["ssd"]], ["1.10", "yes"]);
+        assert_eq!(jobs.meta["kernel"], "6.10");
         assert_eq!(jobs.class.as_deref(), Some("0x10"));
     }
 
