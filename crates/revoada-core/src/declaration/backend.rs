@@ -22,8 +22,8 @@ pub struct BackendSpec {
     /// Requests to the etcd API are not audited; Kubernetes API requests are audited only for revoada's users.
     #[serde(default)]
     pub audit: bool,
-    /// A node starts although the backend's system is unreachable, and keeps trying to connect. If false, it refuses to
-    /// start. Only for a backend that is another system.
+    /// A node starts although the backend's system is unreachable, and keeps trying to connect. If false, it waits
+    /// outside the cluster. Only for a backend that is another system.
     // The default is omitted: the digest of its declaration identifies a cluster, and older ones do not have the field.
     #[serde(default = "patient", skip_serializing_if = "is_patient")]
     #[schemars(extend("default" = true))]
@@ -379,7 +379,7 @@ impl BackendSpec {
         self
     }
 
-    /// Sets whether a node waits for the backend, or refuses to start if it is unreachable.
+    /// Sets whether a node starts although the backend is unreachable, or waits outside the cluster.
     pub const fn with_patience(mut self, patient: bool) -> Self {
         self.patient = patient;
         self
