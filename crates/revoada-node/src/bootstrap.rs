@@ -58,19 +58,20 @@ pub(crate) async fn run<R: Runtime>(
     let (mut has_grown, mut has_reported_loss) = (false, false);
     let mut refusals = LoggedRefusals::new();
     let mut pause = BootstrapPause::new();
-    let mut bootstrapped_since = None;
+    let mut members_to_ask = MembersToAsk::default();
     loop {
         if consensus.position().index > 0 {
             return;
         }
         let mut addresses = seeds.addresses().await;
-        // The seeds may be too few to confirm a disk. Only first voters ask the other members, and in a running cluster
-        // only briefly: there may be a thousand, and a wiped disk is never confirmed.
-        if first_voters.contains(&me) && bootstrapped_since.is_none_or(|since| elapsed::<R>(since) < grace) {
+        if first_voters.contains(&me) {
+            let own = consensus.shown();
             let is_other_member = |id: &NodeId| cluster_file.initial_members().contains_key(id) && *id != me;
-            addresses.extend(peers.book().addresses_of(is_other_member).into_values());
+            let is_asked = |id: &NodeId| is_other_member(id) && members_to_ask.contains(id, own);
+            addresses.extend(peers.book().addresses_of(is_asked).into_values());
         }
         let (answers, refused) = ask(&addresses, &peers, &mut refusals).await;
+        members_to_ask.update(&answers);
         let now = InstantOf::<R>::now();
         let contacted_now = answers.keys().map(|id| (*id, now));
         direct_contacts.lock().bootstrap_answers.extend(contacted_now);
@@ -98,9 +99,6 @@ pub(crate) async fn run<R: Runtime>(
             tracing::warn!(error = %ErrorChain(&error), "cannot store that other members have confirmed this disk");
         }
         let bootstrapped = answers.values().any(|hello| hello.bootstrapped);
-        if bootstrapped {
-            bootstrapped_since.get_or_insert(now);
-        }
         if bootstrapped && !first_voters.contains(&me) {
             // It has no part in bootstrapping, and in a large cluster it never receives a log.
             return;
@@ -156,6 +154,31 @@ pub(crate) async fn run<R: Runtime>(
             }
         }
         R::sleep(pause.after_attempt(&answers, lacks, !refused.is_empty())).await;
+    }
+}
+
+/// The initial members that a first voter asks besides its seeds, which may be too few for a majority.
+///
+/// It asks all of them until one reports a bootstrapped cluster. Then it asks that one, and those that may still confirm
+/// its disk. Rejected: to go on asking all. There may be a thousand, and a wiped disk is never confirmed.
+#[derive(Default)]
+struct MembersToAsk {
+    /// A member that reported a bootstrapped cluster in the last attempt.
+    bootstrapped: Option<NodeId>,
+    /// Members that have recorded a first disk of this node, which they never change.
+    recorded: BTreeSet<NodeId>,
+}
+
+impl MembersToAsk {
+    fn contains(&self, id: &NodeId, own: PresentedDisk) -> bool {
+        let may_confirm = !own.confirmed && !self.recorded.contains(id);
+        may_confirm || self.bootstrapped.is_none_or(|member| member == *id)
+    }
+
+    fn update(&mut self, answers: &BTreeMap<NodeId, Hello>) {
+        self.bootstrapped = answers.iter().find(|(_, hello)| hello.bootstrapped).map(|(id, _)| *id);
+        let recorded = answers.iter().filter(|(_, hello)| hello.your_first_disk.is_some());
+        self.recorded.extend(recorded.map(|(id, _)| *id));
     }
 }
 

@@ -148,6 +148,8 @@ pub struct SimCluster {
     checkpoints: (u64, CheckpointRule),
     /// Work that must not run twice, if the cluster has any. Set before the first start.
     pub fences: OnceLock<Arc<SimFences>>,
+    /// The seeds of the initial members; all of them by default. Set before the first start.
+    pub seeds: OnceLock<Vec<MachineIndex>>,
     /// The declarations with which no node can start.
     pub refusals: StartRefusals,
     /// One operator upgrades at a time.
@@ -211,6 +213,7 @@ impl SimCluster {
             floods: AtomicUsize::default(),
             checkpoints: (chance.between(20, 200), rule),
             fences: OnceLock::new(),
+            seeds: OnceLock::new(),
             refusals: StartRefusals::default(),
             upgrading: tokio::sync::Mutex::default(),
         })
@@ -498,7 +501,10 @@ impl SimCluster {
             let joined = joining::join_or_read(self, place, files.clone(), &folder, clock_ms.clone()).await?;
             (joined.name, joined.seeds, Arc::new(joined.cluster_file))
         } else {
-            let others = (0..self.size()).filter(|other| *other != place).collect();
+            let is_seed = |other: &MachineIndex| self.seeds.get().is_none_or(|seeds| seeds.contains(other));
+            let others = (0..self.size())
+                .filter(|other| *other != place && is_seed(other))
+                .collect();
             (name_of(whose), others, cluster_file)
         };
         let directory = StoredDirectory::open(files.clone(), folder.join(StoredDirectory::FILE));

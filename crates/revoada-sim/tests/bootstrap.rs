@@ -14,6 +14,7 @@ use revoada_core::FeatureLevel;
 use revoada_core::cluster_file::{ClusterFile, InitialMember};
 use revoada_core::declaration::{ClusterDeclaration, DraftDeclaration, prescribed_for};
 use revoada_core::keyspace::{KeyspaceOperation, Txn, TxnOp};
+use revoada_core::limits;
 use revoada_core::roles::MemberLiveness;
 use revoada_sim::cluster::{SimCluster, name_of};
 use revoada_sim::disk::DiskFaults;
@@ -237,6 +238,36 @@ fn an_initial_member_that_starts_late_keeps_its_vote() {
                 );
             }
             assert!(cluster.leader().is_some(), "{seed}: nobody leads");
+            cluster.end_all();
+        });
+    }
+}
+
+/// The workers that can confirm its disk are no seeds, and return long after it has started.
+#[test]
+fn a_late_first_voter_with_one_seed_completes_a_quorum() {
+    for seed in 0..10 {
+        let cluster = five(seed);
+        SimRuntime::with_seed(seed).block_on(async move {
+            let first_voters = cluster.cluster_file.first_voters();
+            let (voters, workers): (Vec<_>, Vec<_>) = (0..5).partition(|at| first_voters.contains(&cluster.ids[*at]));
+            let (only_seed, late) = (voters[0], voters[2]);
+            cluster.seeds.set(vec![only_seed]).unwrap();
+            (0..5).filter(|at| *at != late).for_each(|at| cluster.start(at));
+            let has_log = |at| {
+                cluster
+                    .running(at)
+                    .is_some_and(|node| node.consensus().position().index > 0)
+            };
+            until("the seed has a log", Duration::from_millis(1), || has_log(only_seed)).await;
+            (0..5).filter(|at| *at != late).for_each(|at| cluster.kill(at, false));
+
+            [only_seed, late].into_iter().for_each(|at| cluster.start(at));
+            SimNodeRuntime::sleep(Duration::from_millis(3 * limits::BOOTSTRAP_GRACE_MS)).await;
+            assert_eq!(cluster.leader(), None, "{seed}: an unconfirmed disk has voted");
+            workers.iter().for_each(|at| cluster.start(*at));
+            let has_leader = || cluster.leader().is_some();
+            until("a node leads", Duration::from_millis(50), has_leader).await;
             cluster.end_all();
         });
     }
