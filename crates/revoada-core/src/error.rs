@@ -86,18 +86,27 @@ pub struct ErrorChain<'a>(pub &'a (dyn Error + 'static));
 
 impl fmt::Display for ErrorChain<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut last = self.0.to_string();
-        f.write_str(&last)?;
-        for cause in causes(self.0) {
-            let text = cause.to_string();
-            // Some libraries end their own text with that of their cause.
-            if !last.ends_with(&text) {
-                write!(f, ": {text}")?;
-                last = text;
-            }
-        }
-        Ok(())
+        let causes = causes(self.0).map(ToString::to_string);
+        f.write_str(&join_causes(self.0.to_string(), causes))
     }
+}
+
+/// Joins a message and its causes as [`ErrorChain`] does, for causes that another process has sent as strings.
+pub fn join_causes(message: String, causes: impl IntoIterator<Item = String>) -> String {
+    let (mut earlier, mut last) = (String::new(), message);
+    for cause in causes {
+        // Some libraries end their own text with that of their cause.
+        if last.ends_with(&cause) {
+            continue;
+        }
+        let rest = cause.strip_prefix(&last);
+        let repeats_last = rest.is_some_and(|rest| !rest.starts_with(char::is_alphanumeric));
+        if !repeats_last {
+            earlier.extend([&last, ": "]);
+        }
+        last = cause;
+    }
+    earlier + &last
 }
 
 #[cfg(test)]
@@ -125,5 +134,15 @@ mod tests {
         assert_eq!(ErrorChain(&error).to_string(), "cannot write a: sync failed: disk full");
         assert_eq!(causes(&error).count(), 2);
         assert_eq!(ErrorChain(&layers(&["one"])).to_string(), "one");
+    }
+
+    #[test]
+    fn a_cause_replaces_the_whole_words_that_it_repeats() {
+        for (texts, expected) in [
+            (["no a", "no a: no b", "no c"], "no a: no b: no c"),
+            (["no a", "no ab", "no c"], "no a: no ab: no c"),
+        ] {
+            assert_eq!(ErrorChain(&layers(&texts)).to_string(), expected);
+        }
     }
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use revoada::client::{ClientError, ClientOptions};
+use revoada_core::error::join_causes;
 
 /// Returns the timeouts of commands. A connection on this machine succeeds at once or not at all.
 pub fn options() -> ClientOptions {
@@ -23,13 +24,7 @@ pub struct NodeProbeFailure {
 
 /// Joins an error and its causes on one line, without repetitions.
 pub fn on_one_line(error: &ClientError) -> String {
-    let mut parts = vec![error.to_string()];
-    parts.extend(error.causes());
-    // A cause may begin with the words of the part before it.
-    parts.reverse();
-    parts.dedup_by(|before, after| after.starts_with(before.as_str()));
-    parts.reverse();
-    parts.join(": ")
+    join_causes(error.to_string(), error.causes())
 }
 
 #[cfg(test)]
