@@ -66,14 +66,14 @@ pub const QUEUE_DELAY: Duration = Duration::from_millis(30);
 /// The chunks in a row that a download awaits from nodes that do not have them yet, before it overtakes those.
 pub const PARKED_STREAK_MAX: usize = 32;
 
-/// The time that such a row has to last. It grows by [`OVERTAKE_BACKOFF_FACTOR`] after each attempt to overtake.
+/// The time that such a row has to last. It doubles [`OVERTAKE_WAIT_DOUBLINGS`] times after each attempt to overtake.
 pub const OVERTAKE_WAIT_MIN: Duration = Duration::from_secs(1);
 
 /// See [`OVERTAKE_WAIT_MIN`].
 pub const OVERTAKE_WAIT_MAX: Duration = Duration::from_secs(16);
 
 /// See [`OVERTAKE_WAIT_MIN`].
-pub const OVERTAKE_BACKOFF_FACTOR: u32 = 4;
+pub const OVERTAKE_WAIT_DOUBLINGS: u32 = 2;
 
 /// The window to which a download shrinks while its relay waits for chunks. A smaller one leaves the link idle during referrals.
 pub const PARKED_WINDOW_CHUNKS: usize = 8;

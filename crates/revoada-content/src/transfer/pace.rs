@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use revoada_attest::NodeId;
+use revoada_net::backoff::Backoff;
 
 use super::limits;
 
@@ -16,8 +17,7 @@ pub(super) struct FetchPace {
     window: usize,
     usual: Option<Duration>,
     parked: Option<ParkedStreak>,
-    /// The time that a streak has to last before the download overtakes.
-    overtake_wait: Duration,
+    overtake_attempts: u32,
     senders: BTreeMap<NodeId, SenderPace>,
 }
 
@@ -41,7 +41,7 @@ impl FetchPace {
             window: limits::WINDOW_CHUNKS_MIN,
             usual: None,
             parked: None,
-            overtake_wait: limits::OVERTAKE_WAIT_MIN,
+            overtake_attempts: 0,
             senders: BTreeMap::new(),
         }
     }
@@ -65,8 +65,10 @@ impl FetchPace {
     ///
     /// The nodes of a chain of equal links wait too, and each change of their order leaves links idle. So the attempts back off.
     pub fn is_held_back(&self) -> bool {
+        let doublings = self.overtake_attempts.saturating_mul(limits::OVERTAKE_WAIT_DOUBLINGS);
+        let wait = Backoff::new(limits::OVERTAKE_WAIT_MIN, limits::OVERTAKE_WAIT_MAX).pause_after(doublings);
         self.parked
-            .is_some_and(|streak| streak.chunks >= limits::PARKED_STREAK_MAX && streak.lasted >= self.overtake_wait)
+            .is_some_and(|streak| streak.chunks >= limits::PARKED_STREAK_MAX && streak.lasted >= wait)
     }
 
     /// Takes a chunk that its sender had to wait for. The download falls back, because nodes that keep passing each other get
@@ -86,7 +88,7 @@ impl FetchPace {
     /// Takes the time from a request to its chunk. `rivals` could have sent it too.
     pub fn record(&mut self, node: NodeId, took: Duration, rivals: &[NodeId], now: Duration) {
         if self.is_held_back() {
-            self.overtake_wait = (limits::OVERTAKE_BACKOFF_FACTOR * self.overtake_wait).min(limits::OVERTAKE_WAIT_MAX);
+            self.overtake_attempts += 1;
         }
         self.parked = None;
         let others = rivals.iter().filter(|rival| **rival != node);
