@@ -16,8 +16,8 @@ pub const NAME_VARIABLE: &str = "COMPOSE_PROJECT_NAME";
 
 /// Returns the name that the user has set outside the Compose file. An empty one counts as none.
 pub fn given_name<'a>(input: ComposeInput<'a>, variables: &'a StringMap) -> Option<&'a str> {
-    let given = input.project_name.or(variables.get(NAME_VARIABLE).map(String::as_str));
-    given.filter(|name| !name.is_empty())
+    let sources = [input.project_name, variables.get(NAME_VARIABLE).map(String::as_str)];
+    sources.into_iter().flatten().find(|name| !name.is_empty())
 }
 
 /// Returns the name of the project, which is the id of its job.

@@ -105,6 +105,7 @@ fn a_job_has_no_name_if_the_file_that_may_set_it_is_missing() {
     let name = |env_file, project_name| name_with(&project.environment, env_file, project_name);
     assert_eq!(name(None, None), "shop");
     assert_eq!(name(Some("other.env"), None), "other");
+    assert_eq!(name(Some("other.env"), Some("")), "other");
     assert_eq!(name(Some("typo.env"), None), "typo.env: does not exist");
     assert_eq!(name(Some("typo.env"), Some("given")), "given");
     for (value, expected) in [("given", "given"), ("", "typo.env: does not exist")] {

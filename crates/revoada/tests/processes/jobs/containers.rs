@@ -138,6 +138,12 @@ async fn services_of_a_compose_file_find_each_other_across_nodes_and_a_deploymen
     )
     .await;
     logged(&rig, "job/shop", "second-try", 1).await;
+    for (verb, needs_only_a_name) in [("apply", false), ("delete", true)] {
+        let mistyped = [verb, "-f", "compose.yaml", "--env-file", "typo.env"];
+        let message = printed(&rig.command(0, &mistyped).output().unwrap());
+        assert!(message.contains("typo.env: does not exist"), "{message}");
+        assert_eq!(message.contains("--project-name"), needs_only_a_name, "{message}");
+    }
     rig.revoada(0, &["delete", "-f", "compose.yaml"]);
 
     let task =

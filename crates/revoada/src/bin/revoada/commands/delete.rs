@@ -194,7 +194,8 @@ async fn targets_in_files(
         if !has_jobs {
             return Err(document.unserved());
         }
-        let job = document.named(&arguments.compose, namespace)?;
+        let job = document.named(&arguments.compose, namespace);
+        let job = job.map_err(|error| error.hint("correct the file, or name the job with --project-name"))?;
         targets.insert(*position, DeletionTarget::of_job(job, namespace));
     }
     Ok(targets)

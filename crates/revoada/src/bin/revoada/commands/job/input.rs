@@ -148,7 +148,7 @@ impl ComposeDocument {
         let unnamed = |invalid: InvalidJob| {
             let mut error = CliError::invalid(format!("cannot tell which job {} describes", self.described()));
             error.failure.causes = invalid.problems;
-            error.hint("correct the file; with --project-name, no file with variables is needed")
+            error
         };
         let name = self.read(arguments, |input| compose_job_name(input).map_err(unnamed))?;
         Ok(NamedJob::new(&name, namespace))
