@@ -45,6 +45,7 @@ fn render_local(local: &LocalUntrustedStatus) -> String {
         (Some(member), _) => format!("it reaches {member}"),
         (None, problem) => format!("it cannot reach any member: {}", problem.as_deref().unwrap_or_default()),
     };
+    let contact = printable(&contact);
     format!(
         "{} is an untrusted node of {}; {contact}\nits key is {}\n`revoada login` gives you access to the cluster\n",
         local.name, local.cluster, local.id
@@ -415,6 +416,18 @@ pub mod tests {
             backend: None,
             warnings: Vec::new(),
         }
+    }
+
+    #[test]
+    fn the_answer_of_a_member_cannot_start_a_line_on_an_untrusted_node() {
+        let text = render_local(&LocalUntrustedStatus {
+            cluster: "lab".to_owned(),
+            name: "edge".to_owned(),
+            id: revoada_core::NodeId::from_bytes([9; 32]),
+            member: None,
+            problem: Some("later\nexport A=b".to_owned()),
+        });
+        assert!(text.lines().next().unwrap().ends_with(r"later\nexport A=b"), "{text}");
     }
 
     #[test]
