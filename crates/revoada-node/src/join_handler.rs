@@ -121,7 +121,7 @@ async fn join<R: Runtime>(
     };
     let admitted = ask_leader(driver, &reached)
         .await?
-        .ok_or_else(|| JoinRefusal::new(JoinRefusalKind::Later, "the leader has not decided"))?;
+        .ok_or_else(|| JoinRefusal::new(JoinRefusalKind::Later, "the leader has not confirmed the join yet"))?;
     Ok(joined(driver, address, admitted))
 }
 
@@ -146,8 +146,8 @@ fn check_clock(here_ms: u64, there_ms: u64) -> Result<(), String> {
     let apart = humantime::format_duration(Duration::from_secs(apart_ms / 1_000));
     let side = if there_ms > here_ms { "ahead of" } else { "behind" };
     Err(format!(
-        "the clock of this machine is {apart} {side} the cluster's: set the wrong one, for instance with `timedatectl \
-         set-ntp true`"
+        "the clock of this machine is {apart} {side} the cluster's: correct the clock that is wrong, for instance \
+         with `timedatectl set-ntp true`"
     ))
 }
 

@@ -150,7 +150,7 @@ impl<R: Runtime> PeerPositions<R> {
         failpoints::hit(Failpoint::AfterFirstDisks);
         if self
             .disks_warning
-            .note("other nodes' first disks", &self.disks_path, written)
+            .note("the first disk ids of other nodes", &self.disks_path, written)
         {
             self.known.lock().durable_disks = disks;
         }
@@ -291,7 +291,7 @@ fn read<T: Serialize + DeserializeOwned>(files: &dyn NodeFileSystem, path: &Path
         Ok(kept.known)
     });
     known.unwrap_or_else(|error| {
-        tracing::warn!(path = %path.display(), %error, "cannot read what is stored about other nodes");
+        tracing::warn!(path = %path.display(), %error, "cannot read the stored log positions or disk ids of other nodes");
         BTreeMap::new()
     })
 }

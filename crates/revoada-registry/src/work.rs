@@ -38,7 +38,7 @@ impl RegistryState {
             return Ok(());
         }
         let name = image_name(repository, &wanted);
-        Err(work.refusal(&format!("serves only the images of its own work, not {name}")))
+        Err(work.refusal(&format!("serves only the images of its own workloads, not {name}")))
     }
 
     /// Returns true if a blob, or else a manifest, is reachable from `roots`.

@@ -160,7 +160,7 @@ impl KubePeer {
         let call = KubeCall::sending(Method::PATCH, path, "application/json-patch+json", patch).accepting(METADATA);
         let answer = self.mirroring.server.call(&call).await.map_err(|error| {
             let what = format_args!(
-                "{} was written, but not the owner of its edited fields",
+                "{} was written, but the update of its field managers failed",
                 resource.reference
             );
             StoreError::outcome_unknown_because(what, error)

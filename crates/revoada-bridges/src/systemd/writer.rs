@@ -461,7 +461,7 @@ impl UnitWriteGroup<'_> {
                 Ok(false) => {}
                 // A running unit may be masked, lack its file or refuse restarts, which must not fail the move.
                 Err(error @ (ManagerError::NoSuchUnit { .. } | ManagerError::Refused { .. })) if is_former => {
-                    tracing::warn!(error = %ErrorChain(&error), unit, "cannot restart the unit that a drop-in left");
+                    tracing::warn!(error = %ErrorChain(&error), unit, "cannot restart the unit that a drop-in previously extended");
                 }
                 Err(error) if self.steps[index].goes_on() => self.fail(index, error.into()),
                 Err(_) => {}

@@ -53,7 +53,7 @@ impl VersionTrails {
             let last = read_stamp(from)?;
             let count = usize::from(u8::from_le_bytes(read_array(from)?));
             if count >= RESOURCE_VERSIONS_MAX {
-                return Err(damaged("a resource has too many"));
+                return Err(damaged("a resource has too many versions"));
             }
             let mut earlier: Vec<EarlierVersion> = Vec::with_capacity(count);
             for _ in 0..count {

@@ -263,7 +263,7 @@ impl RolloutFollower {
                 .map_or_else(|| launcher.installed.clone(), |former| self.folder.program(former));
             if let Ok(Err(error)) = timeout(PROBE_WAIT_MAX, probe(&former, &launcher.config)).await {
                 let why = format!("{CANNOT_GO_BACK}: {}: {error}", former.display());
-                tracing::error!(why, "this node stays with the new binary");
+                tracing::error!(why, "this node cannot roll back, and keeps running the new binary");
                 self.stuck = Some(why);
                 return Ok(());
             }

@@ -115,7 +115,7 @@ impl RefusedRollout {
     /// Turns and trials of late nodes stay, because they hold up `upgrade finish`.
     pub fn show_in(mut self, status: &mut RolloutStatus) {
         let late_failure = status.nodes.iter().find_map(|node| match &node.state {
-            RolloutNodeState::Failed { why } => Some(format!("; {} failed to follow it: {why}", node.name)),
+            RolloutNodeState::Failed { why } => Some(format!("; {} failed to upgrade: {why}", node.name)),
             _ => None,
         });
         for node in &mut status.nodes {

@@ -69,7 +69,11 @@ fn node_of_peer(state: &WorkState, asking: WorkId, allocation: Option<WorkId>) -
                     && !own.state.status.is_terminal()
             })
     });
-    let unknown = || WorkRefused::NotFound("this node runs nothing that may connect to that allocation".to_owned());
+    let unknown = || {
+        WorkRefused::NotFound(
+            "the allocation is not running, or no allocation on this node may connect to it".to_owned(),
+        )
+    };
     Ok(target.ok_or_else(unknown)?.node)
 }
 

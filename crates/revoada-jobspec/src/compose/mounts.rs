@@ -110,7 +110,7 @@ fn volume_name(project: &str, key: &str, volume: &ComposeSection<'_>) -> String 
     volume.ignore("labels", "");
     volume.refuse("driver_opts", ": mount it on the nodes, and use its absolute path");
     if !matches!(volume.get("driver").text(), None | Some("local")) {
-        volume.refuse("driver", ": only local is");
+        volume.refuse("driver", ": use the driver local");
     }
     let (external, name) = (volume.get("external"), volume.get("name").text());
     let (is_external, name) = match external.value.is_object() {
@@ -118,8 +118,7 @@ fn volume_name(project: &str, key: &str, volume: &ComposeSection<'_>) -> String 
         false => (external.flag() == Some(true), name),
     };
     if is_external {
-        external
-            .warn("this is a volume of the job's namespace, which starts empty, and never one of the machine's own");
+        external.warn("the job uses a volume of its namespace, which starts empty, and not an existing Docker volume");
     }
     match (name, is_external) {
         (Some(name), _) => name.to_owned(),

@@ -117,7 +117,7 @@ impl CidrPrefix {
     fn subnet(self, offset: Option<u128>, host_bits: u32) -> Computed {
         let offset = offset
             .filter(|&offset| offset <= low_bits(self.host_bits))
-            .ok_or("the prefix has no room for it")?;
+            .ok_or("the subnet does not fit in the prefix")?;
         let length = if self.is_v4 { 32 } else { 128 } - host_bits;
         Ok(format!("{}/{length}", self.address(self.first | offset)).into())
     }

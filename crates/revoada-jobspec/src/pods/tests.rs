@@ -105,7 +105,7 @@ fn a_stateful_set_becomes_a_job_that_needs_no_host_access() {
         PodJob::warnings(&yaml(DATABASE)),
         [
             "spec.template.spec.tolerations has no effect",
-            "spec.template.spec.securityContext.fsGroup adds the group to the containers, but does not give it a claim's files"
+            "spec.template.spec.securityContext.fsGroup adds the group to the containers, but does not change the group of a claim's files"
         ]
     );
 }

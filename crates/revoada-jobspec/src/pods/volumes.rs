@@ -138,7 +138,7 @@ impl<'a> PodReader<'a> {
             if !is_read_only && !self.pod["securityContext"]["fsGroup"].is_null() {
                 self.warn(
                     "securityContext.fsGroup",
-                    "adds the group to the containers, but does not give it a claim's files",
+                    "adds the group to the containers, but does not change the group of a claim's files",
                 );
             }
             mounts

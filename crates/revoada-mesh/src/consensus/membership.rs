@@ -45,7 +45,7 @@ impl<R: Runtime> Consensus<R> {
             for id in voters.difference(&view.voters) {
                 let shown = self.shown_by(id).ok_or_else(|| {
                     ProposeError::Unavailable(format!(
-                        "{} has not presented its disk yet, and cannot become a voter",
+                        "{} has not reported its disk id yet, and cannot become a voter",
                         self.name_of(id)
                     ))
                 })?;

@@ -216,7 +216,7 @@ impl<R: Runtime> Fencing<R> {
             let marked = self.change(&FenceChange::MarkOut { node, session, at_ms }).await;
             let name = self.name_of(&node).unwrap_or_else(|| node.short());
             match &marked {
-                Ok(_) => tracing::warn!("{name} is out of service: it is unreachable, and its work is stopped"),
+                Ok(_) => tracing::warn!("{name} is out of service: it is unreachable, and its workloads are stopped"),
                 Err(error) => tracing::warn!(error = %ErrorChain(error), "cannot mark {name} as out of service"),
             }
             // Until its outcome is known, the next check tries again.
@@ -291,7 +291,7 @@ impl<R: Runtime> Fencing<R> {
         }
         match self.start_elsewhere(&name, moved, work).await {
             Ok(()) => drop(self.memory.lock().moved.insert(moved, self.uptime())),
-            Err(why) => tracing::warn!(why, "cannot start the work of {name} elsewhere yet"),
+            Err(why) => tracing::warn!(why, "cannot reschedule the workloads of {name} yet"),
         }
     }
 

@@ -202,7 +202,7 @@ impl<R: Runtime> NodeFeature for FencingFeature<R> {
             name: "fencing".to_owned(),
             ok: false,
             detail: format!(
-                "out of service: {}. Their work starts elsewhere, and they return by themselves once they are reachable",
+                "out of service: {}. Their workloads start on other nodes. They return to service once they are reachable",
                 out.join(", ")
             ),
         })

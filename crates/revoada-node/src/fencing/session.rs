@@ -179,7 +179,7 @@ impl<R: Runtime> Fencing<R> {
                     own.unwanted_since.get_or_insert_with(InstantOf::<R>::now);
                 }
                 Err(why) => {
-                    tracing::debug!(why, "cannot determine which work has to be fenced");
+                    tracing::debug!(why, "cannot determine which workloads need fencing");
                     own.unwanted_since = None;
                 }
             }
@@ -190,7 +190,7 @@ impl<R: Runtime> Fencing<R> {
     /// error is the reason why it is not fenced in time.
     pub async fn fence(&self) -> Result<(), String> {
         if self.work.get().is_none() {
-            return Err("this node runs no work that can be fenced".to_owned());
+            return Err("this node runs no workloads that can be fenced".to_owned());
         }
         if self.is_alone() {
             return Ok(());

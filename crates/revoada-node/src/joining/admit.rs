@@ -157,7 +157,7 @@ pub(crate) async fn permit<R: Runtime>(
     let ttl = request.ttl_ms.map_or(limits::JOIN_TOKEN_VALID, Duration::from_millis);
     if ttl.is_zero() || ttl > limits::JOIN_TOKEN_VALID_MAX {
         let days = limits::JOIN_TOKEN_VALID_MAX.as_secs() / 86_400;
-        let why = format!("a join token is valid for more than 0 ms and at most {days} days");
+        let why = format!("the TTL of a join token must be above zero and at most {days} days");
         return Err(LeaderRefusal::new(ErrorKind::Invalid, why));
     }
     if let Some(why) = lacks_quorum(driver).await {

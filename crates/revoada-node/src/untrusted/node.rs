@@ -295,7 +295,7 @@ impl ConnectionGate for UntrustedNode {
     }
 
     fn admit(&self, _: &NodeId, _: &Hello, _: &KnownPositions) -> Result<(), NodeRefusal> {
-        Err(self.refusal("only runs work"))
+        Err(self.refusal("only runs workloads"))
     }
 
     fn admit_for_work(&self, peer: &NodeId, hello: &Hello) -> Option<Result<(), NodeRefusal>> {

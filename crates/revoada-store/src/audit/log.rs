@@ -131,7 +131,7 @@ impl AuditLog {
         .and_then(|()| sync_parent(path))
         .map_err(|source| failed("written", source))?;
         let thread = AuditThread::start(Arc::clone(state), Some(file));
-        let thread = thread.map_err(|source| failed("written in a thread", source))?;
+        let thread = thread.map_err(|source| failed("opened, because its writer thread did not start", source))?;
         log.0.thread.get_or_init(|| thread);
         Ok(log)
     }
@@ -342,7 +342,7 @@ impl AuditLogState {
                 if file.is_some() {
                     // After a failed write the end of the file is unknown, and after a failed sync so is the content of
                     // the disk: this process must not chain another line to it.
-                    tracing::error!(%error, "the audit log failed; until a restart, this node records nothing, and refuses `exec` and resources");
+                    tracing::error!(%error, "cannot write the audit log; until it restarts, this node records nothing, and refuses `exec` and requests for resources");
                     self.failed.get_or_init(|| failure.clone());
                 } else if !is_failing {
                     let folder = self.path.display();

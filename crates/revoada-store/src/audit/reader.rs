@@ -78,7 +78,7 @@ impl TryFrom<String> for AuditCursor {
                 full: position(full, full_bytes),
                 changes: position(changes, changes_bytes),
             }),
-            _ => Err("the cursor is not the `next` of a page"),
+            _ => Err("the cursor is not valid: pass the field `next` of the previous page"),
         }
     }
 }

@@ -353,7 +353,7 @@ fn check_count(entries: usize, numbers: usize) -> Result<(), StoreError> {
     match entries == numbers {
         true => Ok(()),
         false => Err(StoreError::invalid(format_args!(
-            "the snapshot holds {entries} entries, but the revisions of {numbers}"
+            "the snapshot is inconsistent: it has {entries} entries, but revisions for {numbers}"
         ))),
     }
 }

@@ -222,7 +222,9 @@ async fn allocations(visit: &PageVisit, dying: &BTreeSet<&str>, keeps_quorum: bo
     }
     let jobs: Vec<String> = jobs.into_iter().map(str::to_owned).collect();
     let then = match keeps_quorum {
-        true => "Other nodes take over where they have room, except for system jobs and groups whose data is there",
+        true => {
+            "Other nodes take over if they have capacity, except for system jobs and groups with data on the failed nodes"
+        }
         false => "Nothing replaces allocations without a quorum",
     };
     let count = counted(lost.count() as u64, "allocation", "allocations");

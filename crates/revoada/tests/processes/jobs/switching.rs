@@ -40,7 +40,7 @@ async fn a_pod_from_before_the_switch_runs_only_when_it_is_applied_again() {
     // The watch is refused after its warning, because that revision does not exist yet.
     let watch = rig.command(0, &["watch", "job", "--from", "1000000"]).output().unwrap();
     assert!(
-        String::from_utf8_lossy(&watch.stderr).contains("lacks the jobs"),
+        String::from_utf8_lossy(&watch.stderr).contains("omits the scheduler's jobs"),
         "{watch:?}"
     );
 }

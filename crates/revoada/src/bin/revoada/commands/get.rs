@@ -94,7 +94,7 @@ pub async fn run(context: &CommandContext, arguments: GetArguments) -> CommandOu
     let got = context.call(async |client| client.get(&request).await).await;
     let got = got.map_err(|error| match (error.kind(), kind.others()) {
         (ErrorKind::NotFound, _) if is_job => named.missing(),
-        (ErrorKind::NotFound, _) if means_job => error.hint("--revision and --stale do not find the jobs that run"),
+        (ErrorKind::NotFound, _) if means_job => error.hint("--revision and --stale do not find the scheduler's jobs"),
         (ErrorKind::NotFound, Some(others)) => error.hint(others),
         (ErrorKind::NotFound, None) if namespace.namespace.is_none() => error.hint("-n NS selects a namespace"),
         _ => error,

@@ -218,7 +218,7 @@ fn warn_of_other_site(context: &CommandContext, machine: &MachineArguments, join
             && given != decided
         {
             context.out.warn(&format!(
-                "--{flag} has no effect: the token, or the node that this one replaces, has {decided:?}"
+                "--{flag} has no effect: the join token or the replaced node sets the {flag} to {decided:?}"
             ));
         }
     }

@@ -80,7 +80,7 @@ pub async fn run(context: &CommandContext, arguments: ListArguments) -> CommandO
     let has_jobs = means_jobs && selector.is_none() && revision.is_none() && !stale;
     if means_jobs && !has_jobs {
         context.out.warn(
-            "with --selector, --revision or --stale, the list lacks the jobs that run: `revoada job list` has them",
+            "with --selector, --revision or --stale, the list omits the scheduler's jobs: `revoada job list` shows them",
         );
     }
     let kind = kind.resolve(context, revision, stale).await?;

@@ -59,7 +59,7 @@ pub fn check(kind: &KindSelector, namespace: Option<&str>, name: Option<&str>) -
         name: name.unwrap_or("any").to_owned(),
     };
     let checked = reference.check();
-    checked.map_err(|error| CliError::because(ErrorKind::Invalid, "no resource can have this address", &error))
+    checked.map_err(|error| CliError::because(ErrorKind::Invalid, "the kind, namespace or name is not valid", &error))
 }
 
 /// `KIND[.GROUP]/NAME`.

@@ -24,9 +24,9 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 With --to, each node verifies that a key in strategy.content.releaseKeys has
 signed the binary. One node is upgraded first, as a canary; the others follow
 after it has served for the --trial period. If a trusted node fails, all roll
-back, and the exit code is 1. A node that follows late, or in a repeat of a
-completed rollout, rolls back alone. Untrusted nodes follow last; their failures
-are only printed.
+back, and the exit code is 1. If a node fails after the rollout has completed,
+or while you repeat a completed rollout, only that node rolls back. Untrusted
+nodes upgrade last; the command only prints their failures.
 
 Or restart one node at a time with the new version yourself. Every node can roll
 back until `finish` raises the feature level; not every version has a new one.

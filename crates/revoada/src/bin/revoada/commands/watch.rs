@@ -75,7 +75,7 @@ pub async fn run(context: &CommandContext, arguments: WatchArguments) -> Command
     let means_jobs = documents::is_meant(context, &kind.typed).await?;
     let kind = kind.resolve(context, None, false).await?;
     if means_jobs {
-        note("warning: a watch lacks the jobs that run: `revoada job list` has them");
+        note("warning: a watch omits the scheduler's jobs: `revoada job list` shows them");
     } else if !kind.is_there {
         note(format!("no {} exists yet", kind.kind));
     }

@@ -210,7 +210,7 @@ pub fn write(folder: &LocalClusterFolder, record: &LocalClusterRecord, node: &No
     }
     for field in lost_fields(&there, &yaml) {
         note(format!(
-            "warning: {} is written again, without `{field}`: to keep it, run `revoada up` with \
+            "warning: this command rewrites {} without `{field}`: to keep it, run `revoada up` with \
              --node-arg {field}=VALUE and any earlier --node-arg",
             path.display()
         ));

@@ -366,7 +366,7 @@ impl MachineFolders {
         taken.sort();
         let mut error = CliError::new(
             ErrorKind::AlreadyExists,
-            "a new node needs these file names for its own files",
+            "cannot create a node, because these files exist",
         );
         error.failure.causes = taken.iter().map(|path| path.display().to_string()).collect();
         Err(error.hint("move them elsewhere, or choose another folder with --dir"))

@@ -149,12 +149,7 @@ impl RunningDrill<'_> {
                 && names.all(|name| is_listed(status, name) || LocalNodeProcess::find(&self.folder, name).is_none())
         };
         let status = self
-            .wait(
-                &[],
-                Instant::now(),
-                "every node alive, and the declared voters",
-                is_settled,
-            )
+            .wait(&[], Instant::now(), "a node or a declared voter", is_settled)
             .await?;
         self.record.nodes.retain(|node| is_listed(&status, &node.name));
         Ok(())
@@ -355,7 +350,7 @@ impl RunningDrill<'_> {
                 .all(|name| !left || !status.nodes.iter().any(|node| node.name == **name && node.voter));
             gone && has_declared_voters(status)
         };
-        self.wait(left_out, began, "the declared voters", is_back).await
+        self.wait(left_out, began, "a declared voter", is_back).await
     }
 
     /// Waits until the cluster has its declared voters and every node is alive.
@@ -366,20 +361,15 @@ impl RunningDrill<'_> {
                 && status.nodes.len() >= self.record.nodes.len()
                 && status.nodes.iter().all(|node| node.membership == MemberLiveness::Alive)
         };
-        self.wait(
-            left_out,
-            Instant::now(),
-            "every node alive, and the declared voters",
-            is_whole,
-        )
-        .await
+        self.wait(left_out, Instant::now(), "a node or a declared voter", is_whole)
+            .await
     }
 
     async fn wait(
         &self,
         left_out: &[&str],
         began: Instant,
-        what: &str,
+        missing: &str,
         is_there: impl Fn(&ClusterStatus) -> bool,
     ) -> Result<ClusterStatus, CliError> {
         let mut candidates = self.context.candidates()?;
@@ -410,7 +400,7 @@ impl RunningDrill<'_> {
             }
             tokio::time::sleep(POLL_EVERY).await;
         }
-        let mut error = self.missed(&format!("waited for {what}"), began);
+        let mut error = self.missed(&format!("the cluster lacked {missing}"), began);
         if let Some(status) = last {
             error.failure.causes.push(super::status::render(&status, false));
         }

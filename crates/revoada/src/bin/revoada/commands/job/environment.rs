@@ -124,7 +124,7 @@ pub async fn wait_for_agents(context: &CommandContext, mut names: Vec<&str>) {
     }
     let names = names.join(", ");
     note(format!(
-        "warning: not ready for work yet: {names}; `revoada logs node/NAME` shows why"
+        "warning: these nodes cannot run jobs yet: {names}; `revoada logs node/NAME` shows why"
     ));
 }
 

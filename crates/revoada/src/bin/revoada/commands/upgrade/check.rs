@@ -202,7 +202,7 @@ fn configuration(files: &[NodeConfiguration]) -> HealthCheck {
     check(
         "configuration",
         problem,
-        format!("this version can read that of {}", names.join(", ")),
+        format!("this version can read the configuration of {}", names.join(", ")),
     )
 }
 

@@ -83,11 +83,11 @@ fn has_only_prepared(status: &RolloutStatus) -> bool {
 fn not_back(node: &RolloutNodeStatus) -> Option<String> {
     let name = &node.name;
     match &node.state {
-        RolloutNodeState::Failed { why } if node.state.is_stuck() => {
-            Some(format!("{name} stays: {why}; correct that, and restart the node"))
-        }
+        RolloutNodeState::Failed { why } if node.state.is_stuck() => Some(format!(
+            "{name} keeps the new program: {why}; correct that, and restart the node"
+        )),
         RolloutNodeState::Replaced => Some(format!(
-            "{name} runs a program that was installed later: only installing another changes that"
+            "{name} runs a program that was installed later: to change it, install another version there"
         )),
         state if state.has_switched() && !node.alive => Some(format!("{name} is down, and rolls back when it returns")),
         _ => None,
@@ -102,7 +102,7 @@ fn failure_text(status: &RolloutStatus) -> Option<String> {
     })
 }
 
-/// Returns true for an untrusted node that has yet to follow a rollout that has ended.
+/// Returns true for an untrusted node that has not switched its program yet a rollout that has ended.
 fn is_behind(status: &RolloutStatus, node: &RolloutNodeStatus) -> bool {
     // A rollout that fails has never reached these nodes.
     let has_failed = status.failure.as_ref().is_some_and(|failure| failure.node.is_some());
@@ -138,12 +138,12 @@ pub fn summary(status: &RolloutStatus) -> String {
         lines.extend(status.nodes.iter().filter_map(not_back).take(NAMES_MAX));
     }
     let behind = status.nodes.iter().filter(|node| node.alive && is_behind(status, node));
-    let behind = behind.map(|node| format!("the untrusted node {} has yet to follow", node.name));
+    let behind = behind.map(|node| format!("the untrusted node {} has not switched its program yet", node.name));
     lines.extend(behind.take(NAMES_MAX));
     let is_left = |node: &&RolloutNodeStatus| !node.alive && !node.state.is_settled();
     let down = status.nodes.iter().filter(is_left).take(NAMES_MAX);
     if status.phase == RolloutPhase::Done {
-        lines.extend(down.map(|node| format!("{} is down, and follows when it returns", node.name)));
+        lines.extend(down.map(|node| format!("{} is down, and upgrades when it returns", node.name)));
     }
     lines.iter().map(|line| printable(line) + "\n").collect()
 }
@@ -304,7 +304,7 @@ mod tests {
         assert!(!reporter.awaits_untrusted(&done(RolloutNodeState::Unknown)));
         let mut on_trial = done(RolloutNodeState::Trying { served_ms: 0 });
         assert!(reporter.awaits_untrusted(&on_trial));
-        assert!(summary(&on_trial).contains("the untrusted node b has yet to follow"));
+        assert!(summary(&on_trial).contains("the untrusted node b has not switched its program yet"));
         on_trial.nodes[0].has_turn = false;
         assert!(!on_trial.is_unsettled(), "it does not hold up `upgrade finish`");
         assert!(reporter.awaits_untrusted(&done(RolloutNodeState::Unknown)));
@@ -317,7 +317,7 @@ mod tests {
             RolloutPhase::Done,
             [RolloutNodeState::Upgraded, RolloutNodeState::Unknown],
         );
-        let text = "0.8.0 runs on 1 of 2 nodes\nb is down, and follows when it returns\n";
+        let text = "0.8.0 runs on 1 of 2 nodes\nb is down, and upgrades when it returns\n";
         assert_eq!(summary(&status), text);
         status.nodes[1].state = RolloutNodeState::Failed { why: "no".to_owned() };
         let text = "0.8.0 runs on 1 of 2 nodes\nb failed: no\ncorrect that, and run `revoada upgrade --to` again\n";
