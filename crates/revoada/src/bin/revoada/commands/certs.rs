@@ -64,7 +64,8 @@ they start, as some Pods do, have to be restarted.")]
         /// Duration of each of the two phases, from 15s to a year
         #[arg(long, value_name = "D", default_value = "30d", value_parser = humantime::parse_duration)]
         overlap: Duration,
-        /// Does not ask for confirmation
+        /// Skips the confirmation prompt, which appears for an overlap below the default, or when only the current context
+        /// selects the cluster
         #[arg(long)]
         yes: bool,
     },

@@ -38,13 +38,16 @@ pub enum ClusterFileCommand {
            --member <NAME=ID[,zone=Z]> --out <FILE>")]
     #[command(after_help = "\
 Example:
+  revoada init lab --print > cluster.yaml
   revoada cluster-file create --declaration cluster.yaml \\
     --member node-1=$(ssh one revoada key /var/lib/revoada/node.key),zone=a \\
     --member node-2=$(ssh two revoada key /var/lib/revoada/node.key),zone=b \\
     --member node-3=$(ssh three revoada key /var/lib/revoada/node.key),zone=c \\
+    --member node-4=$(ssh four revoada key /var/lib/revoada/node.key),zone=a \\
     --out lab.json --token token
 
-Copy the file to every initial member; its digest is the cluster's identity.")]
+The default topology needs four members; quorum-3m needs three. Copy the file to
+every initial member; its digest is the cluster's identity.")]
     Create(ClusterFileCreateArguments),
     /// Shows the contents of a cluster file
     Show {

@@ -72,7 +72,7 @@ Every node that reaches a majority refuses the token within a second.")]
         /// Ids from `revoada token list`, or tokens that begin with rvt_
         #[arg(value_name = "ID", required = true)]
         ids: Vec<String>,
-        /// Does not ask for confirmation
+        /// Skips the confirmation prompt, which appears when only the current context selects the cluster
         #[arg(long)]
         yes: bool,
     },
@@ -91,7 +91,7 @@ and revoke the old one.")]
         /// File for the new token [default: the file of the old token]
         #[arg(long, value_name = "FILE", value_parser = super::files::replaced_file())]
         to: Option<PathBuf>,
-        /// Does not ask for confirmation
+        /// Skips the confirmation prompt, which appears when only the current context selects the cluster
         #[arg(long)]
         yes: bool,
     },

@@ -82,7 +82,7 @@ Every node that reaches a majority refuses the user within a second.")]
         keys: Vec<PathBuf>,
         #[command(flatten)]
         roles: GrantedRoleArguments,
-        /// Does not ask for confirmation
+        /// Skips the confirmation prompt, which appears when only the current context selects the cluster
         #[arg(long)]
         yes: bool,
     },
