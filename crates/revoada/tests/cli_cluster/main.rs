@@ -495,11 +495,14 @@ fn a_removal_warns_of_lost_voters_and_up_replaces_a_node_that_was_removed_while_
     let name = victim["name"].as_str().unwrap();
     cluster.json(&["kill", name]);
     let removed = cluster.run(&["remove", name]);
-    assert!(
-        removed.stderr.contains("has 1 voter instead of 3"),
-        "{}",
-        removed.stderr
-    );
+    for warning in ["has 1 voter instead of 3", "now refuses the operator token"] {
+        assert!(removed.stderr.contains(warning), "{}", removed.stderr);
+    }
+    for (to, is_stale) in [("elsewhere", true), ("cluster/token", false)] {
+        let rotated = cluster.run(&["token", "rotate", "operator", "--to", to]);
+        let warns = rotated.stderr.contains("cluster/token still has the former token");
+        assert_eq!((rotated.code, warns), (0, is_stale), "{}", rotated.stderr);
+    }
     let status = cluster.json(&["up", "--detach", "--nodes", "3", "--yes"]);
     assert_eq!(nodes(&status).len(), 3, "{status}");
     assert!(nodes(&status).iter().all(|node| node["id"] != victim["id"]), "{status}");

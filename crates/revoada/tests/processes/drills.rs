@@ -65,6 +65,9 @@ fn a_drill_reaches_each_voter_and_ignores_a_removed_node() {
     for node in ["node-1", "node-2", "node-3", "node-4"] {
         assert!(report.contains(&format!(r#""victim":"{node}""#)), "{report}");
     }
+    let refused = cluster.command(&["start", "node-5"]).output().unwrap();
+    let message = String::from_utf8_lossy(&refused.stderr);
+    assert!(message.starts_with("error: node-5 was removed"), "{message}");
 }
 
 #[test]

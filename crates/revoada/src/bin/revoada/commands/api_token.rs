@@ -72,7 +72,21 @@ pub async fn rotate(context: &CommandContext, to: Option<PathBuf>, yes: bool) ->
     context.out.value(&json!({"file": path}), || {
         format!("{} has the new token\n", path.display())
     })?;
+    warn_of_former_file(context, &path);
     Ok(CommandExit::Done)
+}
+
+/// Warns if the new token is not in the file from which other commands on this machine read it.
+fn warn_of_former_file(context: &CommandContext, new: &Path) {
+    let Some(usual) = file(context).ok().filter(|_| context.endpoint.is_none()) else {
+        return;
+    };
+    if usual.exists() && usual.canonicalize().ok() != new.canonicalize().ok() {
+        let (usual, new) = (usual.display(), new.display());
+        context.out.warn(&format!(
+            "{usual} still has the former token: to keep using that file, copy {new} over it"
+        ));
+    }
 }
 
 /// Returns the file that has a new token until the cluster has accepted it.

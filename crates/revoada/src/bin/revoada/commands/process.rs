@@ -5,6 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use revoada::client::nomad::NomadRequest;
 use revoada::client::{Client, Endpoint};
+use revoada::node::REMOVED_FILE;
 use revoada::node::config::JobsConfig;
 use revoada_core::error::ErrorKind;
 use revoada_core::jobs::WorkId;
@@ -160,6 +161,10 @@ pub async fn start_and_wait(
     loop {
         // Distinguishes a process that has exited from a slow one.
         if let Ok(Some(status)) = child.try_wait() {
+            if folder.node(name).join(REMOVED_FILE).exists() {
+                let message = format!("{name} was removed from the cluster, and cannot start again");
+                return Err(CliError::new(ErrorKind::Unavailable, message).hint("`revoada up --nodes N` adds nodes"));
+            }
             let mut error = CliError::new(ErrorKind::Unavailable, format!("{name} exited immediately ({status})"));
             error.failure.causes = start::log_tail(&folder.log(name));
             return Err(error.hint(format!("its log is {}", folder.log(name).display())));

@@ -9,6 +9,7 @@ use revoada::client::{Client, ClientError};
 use revoada::node::PodsLeft;
 use revoada_core::error::ErrorKind;
 use revoada_core::text::counted;
+use revoada_store::access::users::OperatorTokenState;
 use revoada_store::admin::{GrantedRoleRequest, RoleRequest};
 
 use super::job::drain::{note_allocations, wait_until_empty};
@@ -37,7 +38,10 @@ If the node is a voter, another node replaces it first. If it is running and has
 the last copy of a file or an image, the command waits until another node has
 one. Its key is refused from then on, and its machine can join again with
 `revoada join`. `revoada drain node-3` first evicts its Pods gracefully. On the
-machine itself, `revoada leave` also deletes the data.")]
+machine itself, `revoada leave` also deletes the data.
+
+If the node may have the operator token, the cluster refuses that token from
+then on. `revoada token rotate operator` creates a new one.")]
 pub struct RemovedNode {
     /// Name or id of the node
     pub node: String,
@@ -181,6 +185,7 @@ pub async fn remove(context: &CommandContext, RemovedNode { node, yes }: &Remove
         .await
         .map_err(with_name_hint)?;
     let voters_before = context.find().await?.status.cluster.redundancy.voters_declared;
+    let had_token = !context.out.is_json() && operator_token(context).await == Some(OperatorTokenState::Valid);
     let asked = async |client: &Client| client.request_role(node, RoleRequest::Remove, false).await;
     let mut granted = context.call(asked).await.map_err(with_name_hint)?;
     let deadline = Instant::now() + REMOVED_WITHIN;
@@ -201,9 +206,21 @@ pub async fn remove(context: &CommandContext, RemovedNode { node, yes }: &Remove
         .value(&granted, || outcome_text(RoleRequest::Remove, &granted))?;
     if granted.done && !context.out.is_json() {
         warn_of_consequences(context, voters_before).await;
+        if had_token && operator_token(context).await == Some(OperatorTokenState::Absent) {
+            context.out.warn(
+                "the cluster now refuses the operator token, because the node may have it: `revoada token rotate \
+                 operator` creates a new one",
+            );
+        }
     }
     context.expire_login();
     Ok(CommandExit::Done)
+}
+
+/// Returns none if the cluster does not answer, or this user may not list users.
+async fn operator_token(context: &CommandContext) -> Option<OperatorTokenState> {
+    let RespondingNode { client, .. } = context.find().await.ok()?;
+    Some(client.users().await.ok()?.operator)
 }
 
 /// Warns if a removal has cost the cluster voters, may end kubeconfigs, or has left files without a copy. The removal has
