@@ -173,7 +173,9 @@ async fn tasks_outlive_the_processes_of_all_nodes_return_with_a_snapshot_and_lea
     rig.revoada(0, &["snapshot", "save", "saved"]);
     for (line, wanted) in [
         ("migrate --from cluster --to saved --yes", "would delete"),
+        ("migrate --from cluster --to folder:copy --plan", "copies no jobs"),
         ("list Job --stale", "omits the scheduler's jobs"),
+        ("list all", "omits the scheduler's jobs"),
     ] {
         let words: Vec<&str> = line.split(' ').collect();
         let text = printed(&rig.command(0, &words).output().unwrap());

@@ -10,6 +10,7 @@ use serde_json::Value;
 
 use super::history::{UNKNOWN_AUTHOR, whole_seconds};
 use super::job::documents;
+use super::job::runners::WorkRunners;
 use super::kinds::{ALL, KindArgument};
 use super::target::{self, NamespaceFilterArguments};
 use crate::connect::CommandContext;
@@ -18,6 +19,7 @@ use crate::output::{OutputFormat, TableCell, TextTable, note};
 
 /// Page size of the requests.
 const PAGE_ITEMS: usize = 1_000;
+const WITHOUT_JOBS: &str = "the list omits the scheduler's jobs: `revoada job list` shows them";
 
 /// Lists the resources of a kind
 #[derive(Debug, Args)]
@@ -26,7 +28,7 @@ Examples:
   revoada list ConfigMap                resources without a namespace
   revoada list cm -n prod
   revoada list cm -o wide               adds who last changed each, and when
-  revoada list all                      every kind in every namespace
+  revoada list all                      all kinds but jobs, in every namespace
   revoada list ConfigMap -A -l app=web,tier!=test
   revoada list Deployment.apps -A -o yaml > all.yaml")]
 pub struct ListArguments {
@@ -79,12 +81,15 @@ pub async fn run(context: &CommandContext, arguments: ListArguments) -> CommandO
     // Jobs have no labels, no older revisions and no stale reads.
     let has_jobs = means_jobs && selector.is_none() && revision.is_none() && !stale;
     if means_jobs && !has_jobs {
-        context.out.warn(
-            "with --selector, --revision or --stale, the list omits the scheduler's jobs: `revoada job list` shows them",
-        );
+        context
+            .out
+            .warn(&format!("with --selector, --revision or --stale, {WITHOUT_JOBS}"));
     }
     let kind = kind.resolve(context, revision, stale).await?;
     let is_all = !kind.is_there && kind.kind.to_string().eq_ignore_ascii_case(ALL);
+    if is_all && !context.out.is_json() && WorkRunners::of(context).await?.has_jobs() {
+        context.out.warn(WITHOUT_JOBS);
+    }
     let request = ListResources {
         group: target::group(&kind.kind),
         kind: if is_all { String::new() } else { kind.kind.kind.clone() },

@@ -127,10 +127,13 @@ pub async fn run(context: &CommandContext, arguments: &MigrateArguments, from: &
     if wanted.is_empty() {
         let error = CliError::new(
             ErrorKind::NotFound,
-            format!("nothing in {from} was applied through revoada"),
+            format!("{from} has no resources that were applied through revoada"),
         );
         return Err(match (is_etcd, keys_not_taken) {
             (true, _) => error.hint("without --to, the keys of its clients are copied into this cluster"),
+            (false, 0) if has_jobs || file_has_jobs => {
+                error.hint("`migrate` copies no jobs; `revoada snapshot save` and `snapshot restore` do")
+            }
             (false, 0) => error,
             (false, keys) => error.hint(format!(
                 "it has {keys} keys of etcd clients: `revoada snapshot restore` restores those of a snapshot"
