@@ -17,6 +17,8 @@
 //! waits equally long for a candidate that it has voted for and that has sent nothing since, because it failed or lost
 //! its disk.
 
+mod members_to_ask;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::net::SocketAddr;
@@ -37,6 +39,7 @@ use revoada_mesh::transport::{Hello, NodeConnectError, NodeProtocol, NodeRefusal
 use crate::contacts::SeedSource;
 use crate::directory::StoredDirectory;
 use crate::driver::DirectContacts;
+use members_to_ask::MembersToAsk;
 
 /// Runs until this node is part of a bootstrapped cluster, or has no part in bootstrapping it.
 pub(crate) async fn run<R: Runtime>(
@@ -58,20 +61,23 @@ pub(crate) async fn run<R: Runtime>(
     let (mut has_grown, mut has_reported_loss) = (false, false);
     let mut refusals = LoggedRefusals::new();
     let mut pause = BootstrapPause::new();
-    let mut members_to_ask = MembersToAsk::default();
+    let (mut members_to_ask, began) = (MembersToAsk::default(), InstantOf::<R>::now());
     loop {
         if consensus.position().index > 0 {
             return;
         }
         let mut addresses = seeds.addresses().await;
-        if first_voters.contains(&me) {
-            let own = consensus.shown();
+        let asks_members = first_voters.contains(&me) && members_to_ask.are_due(elapsed::<R>(began));
+        if asks_members {
+            let is_confirmed = consensus.shown().confirmed;
             let is_other_member = |id: &NodeId| cluster_file.initial_members().contains_key(id) && *id != me;
-            let is_asked = |id: &NodeId| is_other_member(id) && members_to_ask.contains(id, own);
+            let is_asked = |id: &NodeId| is_other_member(id) && members_to_ask.contains(id, is_confirmed);
             addresses.extend(peers.book().addresses_of(is_asked).into_values());
         }
         let (answers, refused) = ask(&addresses, &peers, &mut refusals).await;
-        members_to_ask.update(&answers);
+        if asks_members {
+            members_to_ask.update(&answers, elapsed::<R>(began));
+        }
         let now = InstantOf::<R>::now();
         let contacted_now = answers.keys().map(|id| (*id, now));
         direct_contacts.lock().bootstrap_answers.extend(contacted_now);
@@ -154,31 +160,6 @@ pub(crate) async fn run<R: Runtime>(
             }
         }
         R::sleep(pause.after_attempt(&answers, lacks, !refused.is_empty())).await;
-    }
-}
-
-/// The initial members that a first voter asks besides its seeds, which may be too few for a majority.
-///
-/// It asks all of them until one reports a bootstrapped cluster. Then it asks that one, and those that may still confirm
-/// its disk. Rejected: to go on asking all. There may be a thousand, and a wiped disk is never confirmed.
-#[derive(Default)]
-struct MembersToAsk {
-    /// A member that reported a bootstrapped cluster in the last attempt.
-    bootstrapped: Option<NodeId>,
-    /// Members that have recorded a first disk of this node, which they never change.
-    recorded: BTreeSet<NodeId>,
-}
-
-impl MembersToAsk {
-    fn contains(&self, id: &NodeId, own: PresentedDisk) -> bool {
-        let may_confirm = !own.confirmed && !self.recorded.contains(id);
-        may_confirm || self.bootstrapped.is_none_or(|member| member == *id)
-    }
-
-    fn update(&mut self, answers: &BTreeMap<NodeId, Hello>) {
-        self.bootstrapped = answers.iter().find(|(_, hello)| hello.bootstrapped).map(|(id, _)| *id);
-        let recorded = answers.iter().filter(|(_, hello)| hello.your_first_disk.is_some());
-        self.recorded.extend(recorded.map(|(id, _)| *id));
     }
 }
 
