@@ -376,7 +376,7 @@ async fn resources_are_moved_with_a_plan_and_a_comparison_at_the_end() {
     assert_eq!(nothing.status.code(), Some(1), "{nothing:?}");
     let message = String::from_utf8_lossy(&nothing.stderr);
     assert!(
-        message.contains("was applied through revoada") && message.contains("without --to"),
+        message.contains("were applied through revoada") && message.contains("without --to"),
         "{message}"
     );
 

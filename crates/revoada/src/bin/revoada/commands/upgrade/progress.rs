@@ -102,7 +102,7 @@ fn failure_text(status: &RolloutStatus) -> Option<String> {
     })
 }
 
-/// Returns true for an untrusted node that has not switched its program yet a rollout that has ended.
+/// Returns true for an untrusted node that has not finished its part of a rollout that has ended.
 fn is_behind(status: &RolloutStatus, node: &RolloutNodeStatus) -> bool {
     // A rollout that fails has never reached these nodes.
     let has_failed = status.failure.as_ref().is_some_and(|failure| failure.node.is_some());
@@ -138,7 +138,11 @@ pub fn summary(status: &RolloutStatus) -> String {
         lines.extend(status.nodes.iter().filter_map(not_back).take(NAMES_MAX));
     }
     let behind = status.nodes.iter().filter(|node| node.alive && is_behind(status, node));
-    let behind = behind.map(|node| format!("the untrusted node {} has not switched its program yet", node.name));
+    let missing = match status.phase {
+        RolloutPhase::Reverted => "rolled back",
+        _ => "finished its upgrade",
+    };
+    let behind = behind.map(|node| format!("the untrusted node {} has not {missing} yet", node.name));
     lines.extend(behind.take(NAMES_MAX));
     let is_left = |node: &&RolloutNodeStatus| !node.alive && !node.state.is_settled();
     let down = status.nodes.iter().filter(is_left).take(NAMES_MAX);
@@ -304,7 +308,12 @@ mod tests {
         assert!(!reporter.awaits_untrusted(&done(RolloutNodeState::Unknown)));
         let mut on_trial = done(RolloutNodeState::Trying { served_ms: 0 });
         assert!(reporter.awaits_untrusted(&on_trial));
-        assert!(summary(&on_trial).contains("the untrusted node b has not switched its program yet"));
+        assert!(summary(&on_trial).contains("the untrusted node b has not finished its upgrade yet"));
+        let reverted = RolloutStatus {
+            phase: RolloutPhase::Reverted,
+            ..on_trial.clone()
+        };
+        assert!(summary(&reverted).contains("the untrusted node b has not rolled back yet"));
         on_trial.nodes[0].has_turn = false;
         assert!(!on_trial.is_unsettled(), "it does not hold up `upgrade finish`");
         assert!(reporter.awaits_untrusted(&done(RolloutNodeState::Unknown)));
