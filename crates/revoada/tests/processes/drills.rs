@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use crate::support::{UpTempDir, program};
+use crate::support::{PATIENCE, UpTempDir, program, until};
 
 /// A cluster of `up`, which is deleted when this is dropped.
 struct DrilledCluster(UpTempDir);
@@ -54,11 +54,25 @@ fn an_interrupted_drill_finishes_its_round_and_deletes_its_resources() {
     assert_eq!(left["items"], serde_json::json!([]));
 }
 
-#[test]
-fn a_drill_reaches_each_voter_and_ignores_a_removed_node() {
+#[tokio::test]
+async fn a_drill_reaches_each_voter_and_ignores_a_removed_node() {
     let cluster = DrilledCluster(UpTempDir::create());
-    cluster.json(&["up", "--detach", "--nodes", "5"]);
-    cluster.json(&["remove", "node-5", "--yes"]);
+    let status = cluster.json(&["up", "--detach", "--nodes", "5"]);
+    let over_https = |arguments: &[&str]| {
+        let mut command = cluster.command(arguments);
+        command.args(["--token=cluster/token", "--ca=cluster/nodes/node-1/ca.crt"]);
+        command.args(["--endpoint", status["nodes"][0]["https"].as_str().unwrap()]);
+        command.current_dir(cluster.0.path()).output().unwrap()
+    };
+    until("the node has the cluster's CA", PATIENCE, async || {
+        let output = over_https(&["status"]);
+        output.status.success().then_some(()).ok_or(format!("{output:?}"))
+    })
+    .await;
+    // The removal invalidates the token with which the command waits for it.
+    let removed = over_https(&["remove", "node-5"]);
+    let warns = String::from_utf8_lossy(&removed.stderr).contains("now refuses the operator token");
+    assert!(removed.status.success() && warns, "{removed:?}");
     let report = cluster
         .json(&["drill", "kill-control-plane", "--times", "4", "--writers", "1"])
         .to_string();

@@ -79,6 +79,8 @@ they are still there after an hour; --wait waits for them too."
 const REMOVED_WITHIN: Duration = Duration::from_secs(30);
 /// Time after which a command prints what it waits for.
 const SILENT_MAX: Duration = Duration::from_secs(3);
+/// Time limit for a check of the operator token, which only decides about a warning.
+const TOKEN_CHECK_LIMIT: Duration = Duration::from_secs(5);
 /// Interval between two checks of its progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Interval between two attempts to evict the Pods of a node.
@@ -185,7 +187,7 @@ pub async fn remove(context: &CommandContext, RemovedNode { node, yes }: &Remove
         .await
         .map_err(with_name_hint)?;
     let voters_before = context.find().await?.status.cluster.redundancy.voters_declared;
-    let had_token = !context.out.is_json() && operator_token(context).await == Some(OperatorTokenState::Valid);
+    let had_token = !context.out.is_json() && accepts_operator_token(context).await == Some(true);
     let asked = async |client: &Client| client.request_role(node, RoleRequest::Remove, false).await;
     let mut granted = context.call(asked).await.map_err(with_name_hint)?;
     let deadline = Instant::now() + REMOVED_WITHIN;
@@ -195,6 +197,7 @@ pub async fn remove(context: &CommandContext, RemovedNode { node, yes }: &Remove
             Ok(status) => status.nodes.iter().all(|seen| seen.name != granted.node),
             // The node that answered is the one that was removed, and has stopped.
             Err(_) if context.machine().is_ok_and(|machine| machine.was_removed()) => true,
+            Err(error) if is_token_withdrawn(&error) => true,
             Err(error) => return Err(error),
         };
     }
@@ -206,7 +209,7 @@ pub async fn remove(context: &CommandContext, RemovedNode { node, yes }: &Remove
         .value(&granted, || outcome_text(RoleRequest::Remove, &granted))?;
     if granted.done && !context.out.is_json() {
         warn_of_consequences(context, voters_before).await;
-        if had_token && operator_token(context).await == Some(OperatorTokenState::Absent) {
+        if had_token && accepts_operator_token(context).await == Some(false) {
             context.out.warn(
                 "the cluster now refuses the operator token, because the node may have it: `revoada token rotate \
                  operator` creates a new one",
@@ -217,10 +220,19 @@ pub async fn remove(context: &CommandContext, RemovedNode { node, yes }: &Remove
     Ok(CommandExit::Done)
 }
 
-/// Returns none if the cluster does not answer, or this user may not list users.
-async fn operator_token(context: &CommandContext) -> Option<OperatorTokenState> {
-    let RespondingNode { client, .. } = context.find().await.ok()?;
-    Some(client.users().await.ok()?.operator)
+/// Returns true if the cluster refuses the operator token because of a removal.
+fn is_token_withdrawn(error: &CliError) -> bool {
+    error.kind() == ErrorKind::Unauthenticated && error.failure.message.contains("was removed from the cluster")
+}
+
+/// Returns none if the cluster does not answer in time, or this user may not list users.
+async fn accepts_operator_token(context: &CommandContext) -> Option<bool> {
+    let users = context.call(async |client| client.users().await);
+    match tokio::time::timeout(TOKEN_CHECK_LIMIT, users).await.ok()? {
+        Ok(users) => Some(users.operator == OperatorTokenState::Valid),
+        // This command may use that very token.
+        Err(error) => (error.kind() == ErrorKind::Unauthenticated).then_some(false),
+    }
 }
 
 /// Warns if a removal has cost the cluster voters, may end kubeconfigs, or has left files without a copy. The removal has
