@@ -26,15 +26,16 @@ const NEEDS_PODS: &str = "OrderedNamespaceDeletion|CustomResourceFieldSelectors"
 /// A test that waits for a compaction, which an API server requests five minutes after its start. While nodes are
 /// killed, none becomes that old.
 const NEEDS_AGE: &str = "if the original version has been compacted away, though the list is inconsistent";
-/// A test that holds one watch for a minute and does not reconnect. That spans two kills, and each ends the connections
+/// A test that holds one watch for a minute and does not reconnect. That spans a kill, which ends the connections
 /// through that node's proxy and to its API server.
 const NEEDS_PEACE: &str = "watch on custom resource definition objects";
 /// The number of tests that a whole run without kills passes, as `docs/kubernetes.md` states.
 const PASSED_MIN: usize = 63;
 /// Attempts for each test while nodes are killed: some tests hold a connection, which breaks with its server.
 const ATTEMPTS: u32 = 3;
-/// The time between the recovery of the control plane and the next kill.
-const PEACE: Duration = Duration::from_secs(30);
+/// The times between the recovery of the control plane and the next kill, in turn. A retry begins right after a kill, and
+/// some tests hold a connection for 40 s: with equal times of 30 s, each of their attempts can meet a kill.
+const KILL_PAUSES: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(50)];
 /// The longest time that the control plane may take to recover.
 const WHOLE_MAX: Duration = Duration::from_secs(120);
 
@@ -182,7 +183,7 @@ fn kill(cluster: &CommandLineCluster, ended: &AtomicBool, kills: &AtomicUsize) -
         }
     };
     loop {
-        wait(PEACE);
+        wait(KILL_PAUSES[kills.load(Ordering::Relaxed) % KILL_PAUSES.len()]);
         if has_ended() {
             return Ok(());
         }
