@@ -93,7 +93,11 @@ async fn machines_of_one_token_only_run_work_until_they_are_trusted_and_are_remo
     for command in [&["members"][..], &["join-token", "create"], &["trust", "rack4-1"]] {
         assert!(rack[0].refuses(command, "").contains("revoada login"), "{command:?}");
     }
-    assert!(rack[0].does(&["upgrade", "--check"], "").contains("that of rack4-1"));
+    assert!(
+        rack[0]
+            .does(&["upgrade", "--check"], "")
+            .contains("the configuration of rack4-1")
+    );
     assert!(first.refuses(&["ui", "--node", "rack4-1"], "").contains("is untrusted"));
     let replace = ["join-token", "create", "--replace", "rack4-1"];
     assert!(first.refuses(&replace, "").contains("revoada remove rack4-1"));

@@ -219,7 +219,7 @@ mod tests {
         let checks = vec![configuration(&files)];
         let text = UpgradeReadiness::of(&status, checks.clone(), &files).render(false);
         for part in [
-            "that of node-1",
+            "the configuration of node-1",
             "clients wait",
             "no backup",
             "2 nodes on other machines",
