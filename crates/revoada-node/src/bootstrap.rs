@@ -10,7 +10,7 @@
 //!
 //! The initial members may be few in a cluster that has grown: `init` has one. So a node never bootstraps if it knows a
 //! member that has joined: by its directory, by the addresses that it remembers, or, if it is the only initial
-//! member, as one of its seeds.
+//! member, as one of its seeds. Nor does it once a member has refused its disk: the wiped members may be a majority.
 //!
 //! A node waits [`limits::BOOTSTRAP_GRACE_MS`] for missing members. After that, a majority that includes the node
 //! itself is enough. The log reports the weaker protection, which ends once the missing members have been there. A node
@@ -58,7 +58,7 @@ pub(crate) async fn run<R: Runtime>(
     let grace = Duration::from_millis(limits::BOOTSTRAP_GRACE_MS);
     let mut few_since = None;
     let mut voted_since = None;
-    let (mut has_grown, mut has_reported_loss) = (false, false);
+    let (mut knows_cluster, mut has_reported_loss) = (false, false);
     let mut refusals = LoggedRefusals::new();
     let mut pause = BootstrapPause::new();
     let (mut members_to_ask, began) = (MembersToAsk::default(), InstantOf::<R>::now());
@@ -126,22 +126,25 @@ pub(crate) async fn run<R: Runtime>(
         };
         let ready_voters = first_voters.iter().filter(ready).count();
         let has_joined = |id: &NodeId| !cluster_file.initial_members().contains_key(id);
-        has_grown |= directory.has_member(has_joined)
+        knows_cluster |= directory.has_member(has_joined)
             || peers.book().all().iter().any(|(id, _)| has_joined(id))
-            || cluster_file.initial_members().len() == 1 && refused.iter().any(is_with_other_member);
+            || refused.iter().any(is_refused_by_history)
+            || cluster_file.initial_members().len() == 1 && refused.iter().any(is_unknown_here);
         if bootstrapped {
             tracing::debug!("the cluster is already bootstrapped: waiting for the leader");
-        } else if has_grown {
+        } else if knows_cluster {
             if first_voters.contains(&me) && !std::mem::replace(&mut has_reported_loss, true) {
                 tracing::warn!(
                     "this node has lost its log, and does not start its cluster again: unless it catches up, remove it on \
-                     another node, and add it again; if the cluster is new, restart this node without its seeds"
+                     another node, and add it again; without a quorum, see `revoada recover --help`; if the cluster is \
+                     new, restart this node without its seeds"
                 );
             }
         } else if blank >= majority
             && ready(&&me)
             && ready_voters > first_voters.len() / 2
-            && first_voters.contains(&me)
+            // The seeds alone may all have been wiped, and know nothing of a cluster that another member reports.
+            && asks_members
         {
             let outcome = match consensus.bootstrap(&first_voters).await {
                 Ok(BootstrapResult::Voted) if elapsed::<R>(*voted_since.get_or_insert(now)) >= grace => {
@@ -276,14 +279,15 @@ async fn ask<R: Runtime>(
     (answers, refused.into_iter().map(|(_, error)| error).collect())
 }
 
-/// Returns true if only another member of this cluster can be the other side of a refusal.
-fn is_with_other_member(error: &NodeConnectError) -> bool {
-    use NodeRefusalKind::{Evicted, LogWentBack, OtherDisk, UnknownKey};
-    match error {
-        NodeConnectError::RefusedByPeer { source, .. } => matches!(source.kind, OtherDisk | LogWentBack | Evicted),
-        NodeConnectError::RefusedHere { source, .. } => source.kind == UnknownKey,
-        _ => false,
-    }
+/// Returns true if a peer refuses this node for a reason that only a bootstrapped cluster has.
+fn is_refused_by_history(error: &NodeConnectError) -> bool {
+    use NodeRefusalKind::{Evicted, LogWentBack, OtherDisk};
+    matches!(error, NodeConnectError::RefusedByPeer { source, .. } if matches!(source.kind, OtherDisk | LogWentBack | Evicted))
+}
+
+/// Returns true if a peer with this cluster file is no member that this node knows.
+fn is_unknown_here(error: &NodeConnectError) -> bool {
+    matches!(error, NodeConnectError::RefusedHere { source, .. } if source.kind == NodeRefusalKind::UnknownKey)
 }
 
 fn is_unknown_there(error: &NodeConnectError) -> bool {

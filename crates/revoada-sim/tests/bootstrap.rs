@@ -273,6 +273,59 @@ fn a_late_first_voter_with_one_seed_completes_a_quorum() {
     }
 }
 
+/// Wipes the disks of some first voters of a running cluster, and checks that they do not bootstrap it again. They are
+/// a majority of the initial members, so they confirm each other's disks. Gossip about the others does not reach them.
+fn assert_no_second_cluster(draft: &DraftDeclaration, nodes: u8, wiped: usize) {
+    for seed in 0..5 {
+        let cluster = declared_cluster(draft.clone(), nodes, seed);
+        SimRuntime::with_seed(seed).block_on(async move {
+            let (all, first_voters) = (0..usize::from(nodes), cluster.cluster_file.first_voters());
+            let voters: Vec<_> = all
+                .clone()
+                .filter(|at| first_voters.contains(&cluster.ids[*at]))
+                .collect();
+            let wiped = &voters[..wiped];
+            cluster.seeds.set(voters.clone()).unwrap();
+            all.clone().for_each(|at| cluster.start(at));
+            let has_log = |at: &usize| {
+                cluster
+                    .running(*at)
+                    .is_some_and(|node| node.consensus().position().index > 0)
+            };
+            let grace = Duration::from_millis(limits::BOOTSTRAP_GRACE_MS);
+            SimNodeRuntime::sleep(grace).await;
+            assert!(voters.iter().all(has_log), "{seed}");
+            for &voter in wiped {
+                cluster.kill(voter, true);
+                cluster.disk(voter).wipe();
+                let survivors = all.clone().filter(|at| !wiped.contains(at));
+                survivors.for_each(|survivor| cluster.board.hide(survivor, voter));
+            }
+            wiped.iter().for_each(|at| cluster.start(*at));
+            SimNodeRuntime::sleep(12 * grace).await;
+            assert!(!wiped.iter().any(has_log), "{seed}: a wiped voter has bootstrapped");
+            cluster.end_all();
+        });
+    }
+}
+
+#[test]
+fn wiped_voters_start_no_second_cluster_beside_a_voter_that_refuses_them() {
+    assert_no_second_cluster(&prescribed_for("quorum-3m", 3).unwrap(), 3, 2);
+}
+
+#[test]
+fn wiped_voters_start_no_second_cluster_beside_standbys_that_are_no_seeds() {
+    assert_no_second_cluster(&prescribed_for("cluster-3m-nw", 5).unwrap(), 5, 3);
+}
+
+#[test]
+fn wiped_voters_start_no_second_cluster_beside_workers_that_have_no_log_and_are_no_seeds() {
+    let mut draft = prescribed_for("cluster-3m-nw", 5).unwrap();
+    draft.strategy.standbys = 0;
+    assert_no_second_cluster(&draft, 5, 3);
+}
+
 /// Otherwise only two of three nodes vote, and one more failure stops the cluster.
 #[test]
 fn an_initial_member_keeps_its_vote_while_another_cannot_record_its_disk() {
