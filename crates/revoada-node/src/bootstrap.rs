@@ -10,7 +10,8 @@
 //!
 //! The initial members may be few in a cluster that has grown: `init` has one. So a node never bootstraps if it knows a
 //! member that has joined: by its directory, by the addresses that it remembers, or, if it is the only initial
-//! member, as one of its seeds. Nor does it once a member has refused its disk: the wiped members may be a majority.
+//! member, as one of its seeds. Nor does it once a member of a bootstrapped cluster has refused it, or has named a former
+//! disk of it: the wiped members may be a majority. It remembers that until it restarts, because that member may stop.
 //!
 //! A node waits [`limits::BOOTSTRAP_GRACE_MS`] for missing members. After that, a majority that includes the node
 //! itself is enough. The log reports the weaker protection, which ends once the missing members have been there. A node
@@ -58,7 +59,7 @@ pub(crate) async fn run<R: Runtime>(
     let grace = Duration::from_millis(limits::BOOTSTRAP_GRACE_MS);
     let mut few_since = None;
     let mut voted_since = None;
-    let (mut knows_cluster, mut has_reported_loss) = (false, false);
+    let (mut knows_cluster, mut is_wiped, mut has_reported_loss) = (false, false, false);
     let mut refusals = LoggedRefusals::new();
     let mut pause = BootstrapPause::new();
     let (mut members_to_ask, began) = (MembersToAsk::default(), InstantOf::<R>::now());
@@ -91,7 +92,10 @@ pub(crate) async fn run<R: Runtime>(
         if confirmations.len() + 1 >= majority {
             few_since.get_or_insert(now);
         }
-        let waited = few_since.is_some_and(|since| elapsed::<R>(since) >= grace);
+        let knows_former_disk =
+            |hello: &Hello| hello.bootstrapped && hello.your_first_disk.is_some_and(|first| first != mine.disk);
+        is_wiped |= refused.iter().any(is_refused_by_history) || answers.values().any(knows_former_disk);
+        let waited = !is_wiped && few_since.is_some_and(|since| elapsed::<R>(since) >= grace);
         if waited && confirmations.len() < confirmations_min && !mine.confirmed {
             tracing::warn!(
                 "bootstrapping the cluster without all of its initial members: until the missing ones have joined, the \
@@ -128,7 +132,7 @@ pub(crate) async fn run<R: Runtime>(
         let has_joined = |id: &NodeId| !cluster_file.initial_members().contains_key(id);
         knows_cluster |= directory.has_member(has_joined)
             || peers.book().all().iter().any(|(id, _)| has_joined(id))
-            || refused.iter().any(is_refused_by_history)
+            || is_wiped
             || cluster_file.initial_members().len() == 1 && refused.iter().any(is_unknown_here);
         if bootstrapped {
             tracing::debug!("the cluster is already bootstrapped: waiting for the leader");

@@ -275,8 +275,9 @@ fn a_late_first_voter_with_one_seed_completes_a_quorum() {
 
 /// Wipes the disks of some first voters of a running cluster, and checks that they do not bootstrap it again. They are
 /// a majority of the initial members, so they confirm each other's disks. Gossip about the others does not reach them.
+/// With odd seeds, one of them reaches no survivor. In the end, the survivors stop.
 fn assert_no_second_cluster(draft: &DraftDeclaration, nodes: u8, wiped: usize) {
-    for seed in 0..5 {
+    for seed in 0..6 {
         let cluster = declared_cluster(draft.clone(), nodes, seed);
         SimRuntime::with_seed(seed).block_on(async move {
             let (all, first_voters) = (0..usize::from(nodes), cluster.cluster_file.first_voters());
@@ -295,14 +296,22 @@ fn assert_no_second_cluster(draft: &DraftDeclaration, nodes: u8, wiped: usize) {
             let grace = Duration::from_millis(limits::BOOTSTRAP_GRACE_MS);
             SimNodeRuntime::sleep(grace).await;
             assert!(voters.iter().all(has_log), "{seed}");
+            let survivors: Vec<_> = all.filter(|at| !wiped.contains(at)).collect();
             for &voter in wiped {
                 cluster.kill(voter, true);
                 cluster.disk(voter).wipe();
-                let survivors = all.clone().filter(|at| !wiped.contains(at));
-                survivors.for_each(|survivor| cluster.board.hide(survivor, voter));
+                for &survivor in &survivors {
+                    cluster.board.hide(survivor, voter);
+                    if seed % 2 == 1 && voter == wiped[0] {
+                        cluster.net.cut(survivor, voter, true);
+                        cluster.net.cut(voter, survivor, true);
+                    }
+                }
             }
             wiped.iter().for_each(|at| cluster.start(*at));
-            SimNodeRuntime::sleep(12 * grace).await;
+            SimNodeRuntime::sleep(6 * grace).await;
+            survivors.iter().for_each(|at| cluster.kill(*at, false));
+            SimNodeRuntime::sleep(6 * grace).await;
             assert!(!wiped.iter().any(has_log), "{seed}: a wiped voter has bootstrapped");
             cluster.end_all();
         });
