@@ -10,12 +10,13 @@ use revoada::node::PodsLeft;
 use revoada_core::error::ErrorKind;
 use revoada_core::text::counted;
 use revoada_store::access::users::OperatorTokenState;
-use revoada_store::admin::{GrantedRoleRequest, RoleRequest};
+use revoada_store::admin::{ClusterStatus, GrantedRoleRequest, RoleRequest};
 
 use super::job::drain::{note_allocations, wait_until_empty};
 use super::last_copies;
 use crate::connect::{CommandContext, RespondingNode};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
+use crate::local::machine::MachineFolders;
 use crate::output::note;
 
 /// A node, by name or id.
@@ -191,18 +192,23 @@ pub async fn remove(context: &CommandContext, RemovedNode { node, yes }: &Remove
     let asked = async |client: &Client| client.request_role(node, RoleRequest::Remove, false).await;
     let mut granted = context.call(asked).await.map_err(with_name_hint)?;
     let deadline = Instant::now() + REMOVED_WITHIN;
-    while !granted.done && Instant::now() < deadline {
+    let mut progress = match granted.done {
+        true => RemovalProgress::Done,
+        false => RemovalProgress::Pending,
+    };
+    while progress == RemovalProgress::Pending && Instant::now() < deadline {
         tokio::time::sleep(POLL_INTERVAL).await;
-        granted.done = match context.call(async |client| client.status().await).await {
-            Ok(status) => status.nodes.iter().all(|seen| seen.name != granted.node),
-            // The node that answered is the one that was removed, and has stopped.
-            Err(_) if context.machine().is_ok_and(|machine| machine.was_removed()) => true,
-            Err(error) if is_token_withdrawn(&error) => true,
-            Err(error) => return Err(error),
-        };
+        let status = context.call(async |client| client.status().await).await;
+        progress = RemovalProgress::of(&granted.node, status, context.machine().ok().as_ref())?;
     }
-    if !granted.done {
-        note("no other node has replaced it yet: `revoada status` shows when one has");
+    granted.done = progress == RemovalProgress::Done;
+    match progress {
+        RemovalProgress::Done => {}
+        RemovalProgress::Pending => note("no other node has replaced it yet: `revoada status` shows when one has"),
+        RemovalProgress::TokenWithdrawn => context.out.warn(
+            "the cluster now refuses the operator token, because a removed node may have it, so this command cannot \
+             confirm the removal: run `revoada token rotate operator` on a node, and then `revoada status`",
+        ),
     }
     context
         .out
@@ -218,6 +224,35 @@ pub async fn remove(context: &CommandContext, RemovedNode { node, yes }: &Remove
     }
     context.expire_login();
     Ok(CommandExit::Done)
+}
+
+/// The state of a removal that the cluster has accepted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum RemovalProgress {
+    /// The cluster still has the node.
+    Pending,
+    /// The cluster no longer has the node.
+    Done,
+    /// The cluster refuses this command's token because of a removal, which may be that of another node.
+    TokenWithdrawn,
+}
+
+impl RemovalProgress {
+    /// Derives the state from the answer to a request for the status, and from the node of this machine.
+    fn of(
+        node: &str,
+        status: Result<ClusterStatus, CliError>,
+        machine: Option<&MachineFolders>,
+    ) -> Result<Self, CliError> {
+        match status {
+            Ok(status) if status.nodes.iter().any(|seen| seen.name == node) => Ok(Self::Pending),
+            Ok(_) => Ok(Self::Done),
+            // The node that answered is the one that was removed, and has stopped.
+            Err(_) if machine.is_some_and(|own| own.was_removed() && own.must_be(node).is_ok()) => Ok(Self::Done),
+            Err(error) if is_token_withdrawn(&error) => Ok(Self::TokenWithdrawn),
+            Err(error) => Err(error),
+        }
+    }
 }
 
 /// Returns true if the cluster refuses the operator token because of a removal.
@@ -311,6 +346,28 @@ fn outcome_text(request: RoleRequest, granted: &GrantedRoleRequest) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_removal_of_another_node_does_not_confirm_a_removal() {
+        let folder = tempfile::tempdir().unwrap();
+        let machine = MachineFolders::of(Some(folder.path())).unwrap();
+        let config = "name: own\nfolder: .\ngenesis: cluster.json\nlisten: 127.0.0.1:1\n";
+        std::fs::write(machine.config(), config).unwrap();
+        std::fs::write(folder.path().join(revoada::node::REMOVED_FILE), "").unwrap();
+        let progress = |node, kind, message: &str| {
+            RemovalProgress::of(node, Err(CliError::new(kind, message)), Some(&machine)).ok()
+        };
+        let stopped = |node| progress(node, ErrorKind::Unavailable, "no node is responding");
+        assert_eq!((stopped("own"), stopped("other")), (Some(RemovalProgress::Done), None));
+        assert_eq!(
+            progress(
+                "other",
+                ErrorKind::Unauthenticated,
+                "its node was removed from the cluster"
+            ),
+            Some(RemovalProgress::TokenWithdrawn)
+        );
+    }
 
     #[test]
     fn a_granted_role_request_is_reported_as_pending_until_it_is_done() {
