@@ -7,7 +7,7 @@
 use clap::error::ErrorKind;
 use clap::{Arg, Command, CommandFactory as _, ValueEnum as _};
 
-use crate::commands::arguments::Arguments;
+use crate::commands::arguments::{Arguments, MACHINE_COMMANDS, REMOTE_OPTIONS};
 use crate::output::OutputFormat;
 
 /// The groups of `revoada --help`, each with its commands in order.
@@ -162,8 +162,12 @@ fn without_globals(command: Command, globals: &[Arg], parent: &str) -> Command {
         .filter(is_own)
         .map(|global| global.clone().hide(true))
         .collect();
+    let is_for_machine = MACHINE_COMMANDS
+        .iter()
+        .any(|name| path.starts_with(&format!("{name} ")));
     let names: Vec<String> = globals
         .iter()
+        .filter(|global| !(is_for_machine && REMOTE_OPTIONS.contains(&global.get_id().as_str())))
         .map(|global| match global.get_short() {
             Some(letter) => format!("-{letter}"),
             None => format!("--{}", global.get_long().unwrap_or_default()),
@@ -306,6 +310,21 @@ mod tests {
             );
             let lines = help.lines().filter(|line| !line.starts_with("Usage: "));
             assert_fits(&lines.collect::<Vec<_>>().join("\n"));
+        }
+    }
+
+    #[test]
+    fn a_command_for_this_machine_does_not_offer_to_select_another_cluster() {
+        let offers = |name: &str| {
+            let help = help(&format!("revoada {name}"));
+            let globals = help.lines().last().unwrap().to_owned();
+            ["--dir", "--endpoint", "--context"].map(|option| globals.contains(option))
+        };
+        for name in MACHINE_COMMANDS {
+            assert_eq!(offers(name), [true, false, false], "{name}");
+        }
+        for name in ["upgrade", "join-token create"] {
+            assert_eq!(offers(name), [true; 3], "{name}");
         }
     }
 

@@ -30,14 +30,14 @@ use std::process::ExitCode;
 use std::sync::OnceLock;
 
 use clap::parser::ValueSource;
-use clap::{CommandFactory as _, FromArgMatches as _};
+use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _};
 use revoada::node::START_LOG_TARGET;
 use revoada_core::error::ErrorKind;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
-use commands::arguments::{self, Arguments, CliCommand, GlobalFlags};
+use commands::arguments::{self, Arguments, CliCommand, GlobalFlags, MACHINE_COMMANDS};
 use connect::CommandContext;
 use failure::{CliError, CommandOutcome};
 use local::folder::LocalClusterFolder;
@@ -64,9 +64,9 @@ fn main() -> ExitCode {
     let parsed = Arguments::command().try_get_matches();
     let parsed = parsed.and_then(|matches| {
         arguments::refuse_unused_options(&matches)?;
-        Ok((Arguments::from_arg_matches(&matches)?, matches.value_source("dir")))
+        Ok((Arguments::from_arg_matches(&matches)?, matches))
     });
-    let (arguments, dir_source) = match parsed {
+    let (arguments, matches) = match parsed {
         Ok(parsed) => parsed,
         Err(error) => return refuse(&help::explain(error)),
     };
@@ -76,7 +76,7 @@ fn main() -> ExitCode {
     let json = arguments.global.output == Some(output::OutputFormat::Json);
     let outcome = match &arguments.command {
         CliCommand::Guard(guard) => commands::guard::run(guard),
-        _ => run(arguments, dir_source),
+        _ => run(arguments, &matches),
     };
     let code = match outcome {
         Ok(exit) => exit.code(),
@@ -129,15 +129,18 @@ fn command_context(global: GlobalFlags, dir_source: Option<ValueSource>) -> Resu
     })
 }
 
-fn run(arguments: Arguments, dir_source: Option<ValueSource>) -> CommandOutcome {
+fn run(arguments: Arguments, matches: &ArgMatches) -> CommandOutcome {
     let Arguments { global, command } = arguments;
     log(global.verbose, matches!(command, CliCommand::Node(_)));
     revoada::system::install_crypto();
-    let mut context = command_context(global, dir_source)?;
+    let mut context = command_context(global, matches.value_source("dir"))?;
     if command.reports_afterwards() {
         context.out.must_fit_value()?;
     }
-    if command.acts_on_this_machine() {
+    if matches
+        .subcommand_name()
+        .is_some_and(|name| MACHINE_COMMANDS.contains(&name))
+    {
         context = context.on_this_machine()?;
     }
     let runtime = match command {

@@ -294,26 +294,15 @@ impl CliCommand {
             _ => false,
         }
     }
-
-    /// Returns true if the command acts on the processes or the node of this machine, whichever cluster is the current one.
-    pub const fn acts_on_this_machine(&self) -> bool {
-        matches!(
-            self,
-            Self::Up(_)
-                | Self::Down(_)
-                | Self::Init(_)
-                | Self::Join(_)
-                | Self::Leave(_)
-                | Self::Node(_)
-                | Self::Kill(_)
-                | Self::Pause(_)
-                | Self::Resume(_)
-                | Self::Start(_)
-                | Self::Drill(_)
-                | Self::Install(_)
-        )
-    }
 }
+
+/// The commands that act on the processes or the node of this machine, whichever cluster is the current one.
+pub const MACHINE_COMMANDS: [&str; 12] = [
+    "up", "down", "init", "join", "leave", "node", "kill", "pause", "resume", "start", "drill", "install",
+];
+
+/// The global options that select another cluster, and therefore do not apply to [`MACHINE_COMMANDS`].
+pub const REMOTE_OPTIONS: [&str; 2] = ["endpoint", "context"];
 
 /// Refuses an option of `audit`, `kubeconfig` or `upgrade` before one of their subcommands, which would ignore it. clap's
 /// `args_conflicts_with_subcommands` would refuse the global options there too.
