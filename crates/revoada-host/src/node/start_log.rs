@@ -14,7 +14,8 @@ use revoada_node::VERSION;
 use revoada_store::ClusterAdmin;
 use revoada_store::admin::{NodeStatus, QuorumState};
 
-use crate::config::{EtcdApiConfig, NodeConfig};
+use crate::config::{EtcdApiConfig, NodeConfig, RegistryConfig};
+use crate::web_origin::WebOrigin;
 
 /// Target of these lines, for filters of the log.
 pub const START_LOG_TARGET: &str = "revoada::start";
@@ -53,13 +54,15 @@ pub(super) fn starts(config: &NodeConfig, cluster_file: &ClusterFile) {
     }
 }
 
-/// Describes the settings on which a trusted node does not act. None is an error: existing nodes have to start.
+/// Describes the settings that do not work as written on a trusted node. None is an error: existing nodes have to start.
 fn ineffective(config: &NodeConfig, declaration: &ClusterDeclaration) -> Vec<String> {
     let describe = |finding: &DeclarationFinding| {
         let (path, message, remedy) = (&finding.path, &finding.message, &finding.remedy);
         format!("the declaration's {path} has no effect: {message}; {remedy}")
     };
     let face = declaration.face().kind();
+    let advertised = config.etcd.as_ref().and_then(|etcd| etcd.advertise.as_deref());
+    let registry = config.registry.as_ref().and_then(RegistryConfig::address);
     let others = [
         (
             declaration.audit() && face == FaceKind::Etcd,
@@ -73,6 +76,16 @@ fn ineffective(config: &NodeConfig, declaration: &ClusterDeclaration) -> Vec<Str
             config.backup.as_ref().is_some_and(|backup| backup.keep == 0),
             "`backup.keep` is 0: this node keeps its newest backup, and deletes all others",
         ),
+        (
+            advertised.is_some_and(|url| WebOrigin::parse(url).is_none()),
+            "`etcd.advertise` is not a URL such as https://HOST:2379: clients that get it from the member list may not \
+             reach this node",
+        ),
+        (
+            registry.is_some_and(|address| address.port() == 0),
+            "`registry.port` is 0, so the registry listens on a random port: set the same port on all machines, or \
+             `registry.enabled: false`",
+        ),
     ];
     let others = others.into_iter().filter(|(applies, _)| *applies);
     let others = others.map(|(_, warning)| warning.to_owned());
@@ -82,7 +95,11 @@ fn ineffective(config: &NodeConfig, declaration: &ClusterDeclaration) -> Vec<Str
 /// Logs that an untrusted node starts, and the sections of its configuration on which it does not act. `http` is not among
 /// them, because `join` always writes it.
 pub(super) fn starts_untrusted(config: &NodeConfig) {
-    tracing::info!(name = config.name, "this node is untrusted: it only runs workloads");
+    tracing::info!(
+        target: START_LOG_TARGET,
+        "{} starts as an untrusted node, which only runs workloads, revoada {VERSION}",
+        config.name
+    );
     let sections = [
         ("backup", config.backup.is_some()),
         ("etcd", config.etcd.is_some()),
@@ -120,5 +137,39 @@ const fn part(node: &NodeStatus) -> &'static str {
         (true, _) => "votes and stores the data",
         (false, true) => "stores the data, and can replace a voter",
         (false, false) => "forwards requests",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use revoada_core::declaration::prescribed_for;
+
+    use super::*;
+
+    fn warnings(sections: &str) -> Vec<String> {
+        let text = format!("name: a\nfolder: a\ngenesis: cluster.json\nlisten: 127.0.0.1:1\n{sections}");
+        let declaration = ClusterDeclaration::validate(prescribed_for("solo", 1).unwrap()).unwrap();
+        ineffective(&serde_saphyr::from_str(&text).unwrap(), &declaration)
+    }
+
+    #[test]
+    fn an_address_that_clients_cannot_use_causes_a_warning() {
+        let etcd = |url: &str| format!("etcd: {{ listen: '127.0.0.1:2', advertise: '{url}' }}");
+        for (sections, field) in [
+            (etcd("db-1:2379"), "`etcd.advertise`"),
+            (etcd(""), "`etcd.advertise`"),
+            ("registry: { port: 0 }".to_owned(), "`registry.port`"),
+        ] {
+            let found = warnings(&sections);
+            assert!(matches!(&found[..], [one] if one.starts_with(field)), "{found:?}");
+        }
+        let usable = [etcd("https://db-1:2379"), etcd("http://[fd00::1]:2379")];
+        for sections in usable
+            .iter()
+            .map(String::as_str)
+            .chain(["", "registry: { enabled: false, port: 0 }"])
+        {
+            assert_eq!(warnings(sections), [""; 0], "{sections}");
+        }
     }
 }

@@ -90,6 +90,8 @@ async fn machines_of_one_token_only_run_work_until_they_are_trusted_and_are_remo
             .does(&["status"], "")
             .starts_with("rack4-1 is an untrusted node")
     );
+    let log = rack[0].does(&["logs", "node/rack4-1"], "");
+    assert!(log.contains("rack4-1 starts as an untrusted node"), "{log}");
     for command in [&["members"][..], &["join-token", "create"], &["trust", "rack4-1"]] {
         assert!(rack[0].refuses(command, "").contains("revoada login"), "{command:?}");
     }
