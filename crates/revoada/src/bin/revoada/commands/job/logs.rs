@@ -103,8 +103,17 @@ impl LogSession<'_> {
     }
 
     async fn print(&self, all: &Value, tail: Option<usize>) -> CommandOutcome {
-        let readers = self.readers(&self.chosen.allocations(all));
-        if readers.is_empty() {
+        let allocations = self.chosen.allocations(all);
+        let readers = self.readers(&allocations);
+        let lost = allocations
+            .iter()
+            .filter(|one| one["ClientStatus"] == "lost" && !self.chosen.tasks_in(one).is_empty());
+        let lost_nodes: BTreeSet<&str> = lost.map(|one| text(&one["NodeName"])).collect();
+        for node in &lost_nodes {
+            let warning = format!("the logs on {node} are missing, because that node was down");
+            self.context.out.warn(&printable(&warning));
+        }
+        if readers.is_empty() && lost_nodes.is_empty() {
             let job = self.chosen.named.as_arguments();
             note(printable(&format!(
                 "no such task has started; `revoada job status {job}` shows why"
