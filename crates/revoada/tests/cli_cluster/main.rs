@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 
 mod bench;
+mod mistakes;
 mod resources;
 #[path = "../processes/support/up_folder.rs"]
 mod up_folder;

@@ -6,7 +6,7 @@
 //! standby, or a node that is drained, has no state to read from: it is taken only where no other answers. Rejected:
 //! remembering the leader in a file, which is wrong exactly when it matters.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Once, OnceLock};
 use std::time::Duration;
@@ -338,10 +338,10 @@ impl CommandContext {
         match probe(&candidates).await {
             Ok(found) => Ok(found),
             Err(mut failures) => {
-                if self.endpoint.is_some()
+                if let Some(endpoint) = &self.endpoint
                     && let Some(NodeProbeFailure { error, .. }) = failures.pop()
                 {
-                    return Err(error.into());
+                    return Err(endpoint_fails(endpoint, error));
                 }
                 Err(match self.machine_control() {
                     Some(_) => self.machine()?.silence(&failures),
@@ -568,6 +568,22 @@ fn socket_at(path: &Path) -> PathBuf {
     } else {
         path.to_owned()
     }
+}
+
+/// Returns the error of the node that `--endpoint` names. For a path without a listener, it says what to pass instead.
+fn endpoint_fails(endpoint: &OsStr, error: ClientError) -> CliError {
+    let is_closed = matches!(error, ClientError::Connect { .. }) && error.kind() == ErrorKind::Unavailable;
+    let (path, error) = (Path::new(endpoint), CliError::from(error));
+    if !is_closed || endpoint.to_str().is_some_and(Endpoint::is_url) {
+        return error;
+    }
+    error.hint(if !path.exists() {
+        "an endpoint is https://HOST:PORT, or a node's folder such as .revoada/nodes/node-1"
+    } else if LocalClusterFolder::new(path).is_ok_and(|folder| folder.record().exists()) {
+        "this is the folder of a whole cluster: pass it as --dir"
+    } else {
+        "no node is running there: start it, or name another node"
+    })
 }
 
 /// Returns true if no other node can be better than the candidate `name`, which has answered with this status.

@@ -24,7 +24,7 @@ use super::interruption::Interruption;
 use super::job::input::{ComposeArguments, PreparedJob};
 use super::job::submit;
 use super::job::work::{AppliedWork, ApplyStep};
-use super::{declare, files, target};
+use super::{declare, files, kinds, target};
 use crate::connect::{CommandContext, RespondingNode};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::output::{OutputFormat, ignore_closed_pipe, note, printable};
@@ -98,8 +98,10 @@ pub async fn run(context: &CommandContext, arguments: &ApplyArguments) -> Comman
     if let Some(warning) = arguments.compose.unused().filter(|_| documents.compose.is_empty()) {
         context.out.warn(&warning);
     }
-    if let Some(warning) = documents.resources.iter().find_map(unquoted_label) {
-        context.out.warn(&warning);
+    for check in [unquoted_label, misspelled_kind] {
+        if let Some(warning) = documents.resources.iter().find_map(check) {
+            context.out.warn(&warning);
+        }
     }
     files::keep_drop_in_names(context, &mut documents.resources).await;
     let total = documents.resources.len() + documents.compose.len();
@@ -133,7 +135,7 @@ pub async fn run(context: &CommandContext, arguments: &ApplyArguments) -> Comman
                 // The resources before the error are applied: report them.
                 applying.print(&work, *dry_run)?;
             }
-            return Err(error);
+            return Err(target::with_revision_hint(error, *if_revision));
         }
     }
     applying.print(&work, *dry_run)?;
@@ -150,6 +152,16 @@ fn unquoted_label(resource: &Resource) -> Option<String> {
         "{}: selectors ignore the label {key:?}, because it is no string: put its value in quotes",
         resource.reference
     )))
+}
+
+/// Describes a kind that differs from one of Kubernetes only in case. Commands would find it instead of that one.
+fn misspelled_kind(resource: &Resource) -> Option<String> {
+    let kind = &resource.reference.kind;
+    let known = kinds::well_known().find(|known| known.kind.eq_ignore_ascii_case(kind) && known.kind != *kind)?;
+    Some(format!(
+        "kinds are case-sensitive: {kind} is another kind than {}",
+        known.kind
+    ))
 }
 
 /// Returns the revision before anything is applied; none if another system stores the resources, which has its own.

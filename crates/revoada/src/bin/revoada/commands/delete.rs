@@ -16,7 +16,7 @@ use super::kinds::KindArgument;
 use super::{files, target};
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
-use crate::output::{FormattedOutput, OutputFormat, ignore_closed_pipe};
+use crate::output::{FormattedOutput, OutputFormat, ignore_closed_pipe, printable};
 
 /// Deletes resources
 #[derive(Debug, Args)]
@@ -105,6 +105,9 @@ pub async fn run(context: &CommandContext, arguments: &DeleteArguments) -> Comma
         );
         return Err(CliError::invalid(message));
     }
+    if let Some(warning) = overridden_namespace(&targets, arguments.namespace.as_deref()) {
+        context.out.warn(&warning);
+    }
     if !arguments.dry_run && arguments.if_revision != Some(0) && !targets.is_empty() {
         context.confirm_target(&question(&targets), arguments.yes).await?;
     }
@@ -116,7 +119,7 @@ pub async fn run(context: &CommandContext, arguments: &DeleteArguments) -> Comma
             // A missing resource does not stop the others; any other error does.
             Err(error) if error.code() == 1 => failed = failed.or(Some(error)),
             Err(error) => {
-                failed = Some(error);
+                failed = Some(target::with_revision_hint(error, arguments.if_revision));
                 break;
             }
         }
@@ -131,6 +134,20 @@ pub async fn run(context: &CommandContext, arguments: &DeleteArguments) -> Comma
         }
     }
     Ok(CommandExit::Done)
+}
+
+/// Describes the first target whose file names another namespace than `-n`.
+fn overridden_namespace(targets: &[DeletionTarget], given: Option<&str>) -> Option<String> {
+    let given = given.filter(|given| !given.is_empty())?;
+    targets.iter().find_map(|DeletionTarget { target, job, .. }| {
+        let own = job.as_ref().map_or(&target.namespace, |job| &job.namespace);
+        (!own.is_empty() && own != given).then(|| {
+            let (kind, name) = (&target.kind, &target.name);
+            printable(&format!(
+                "the file puts {kind}/{name} in the namespace {own}, which overrides -n {given}"
+            ))
+        })
+    })
 }
 
 fn question(targets: &[DeletionTarget]) -> String {
@@ -159,7 +176,7 @@ async fn targets(context: &CommandContext, arguments: &DeleteArguments) -> Resul
                 group: kind.group_to_change(),
                 ..one
             };
-            let hint = kind.other_commands();
+            let hint = kind.other_commands().or(Some(target::OTHER_NAMESPACES));
             Ok(vec![DeletionTarget { target, job, hint }])
         }
         None => targets_in_files(context, arguments).await,
@@ -250,8 +267,8 @@ async fn delete(
             && expected != got.revision
         {
             let message = format!(
-                "the resource was expected at revision {expected}, and is at revision {}",
-                got.revision
+                "{} {} was expected at revision {expected}, but it is at revision {}",
+                target.kind, target.name, got.revision
             );
             return Err(CliError::new(ErrorKind::Conflict, message));
         }

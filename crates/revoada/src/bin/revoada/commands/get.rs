@@ -96,7 +96,7 @@ pub async fn run(context: &CommandContext, arguments: GetArguments) -> CommandOu
         (ErrorKind::NotFound, _) if is_job => named.missing(),
         (ErrorKind::NotFound, _) if means_job => error.hint("--revision and --stale do not find the scheduler's jobs"),
         (ErrorKind::NotFound, Some(others)) => error.hint(others),
-        (ErrorKind::NotFound, None) if namespace.namespace.is_none() => error.hint("-n NS selects a namespace"),
+        (ErrorKind::NotFound, None) => error.hint(target::OTHER_NAMESPACES),
         _ => error,
     })?;
     if got.changed.is_some() && format != OutputFormat::Table && io::stderr().is_terminal() {

@@ -120,6 +120,8 @@ pub async fn run(context: &CommandContext, arguments: ListArguments) -> CommandO
             String::new()
         } else if namespaces.namespace.is_none() && !namespaces.all_namespaces {
             " (-n NS searches a namespace, -A all of them)".to_owned()
+        } else if !namespaces.all_namespaces {
+            " (-A searches all namespaces, and resources without one)".to_owned()
         } else {
             String::new()
         };

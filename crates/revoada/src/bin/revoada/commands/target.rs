@@ -99,6 +99,19 @@ pub fn labels(content: &Value) -> String {
     pairs.collect::<Vec<_>>().join(",")
 }
 
+/// The hint for a resource that does not exist.
+pub const OTHER_NAMESPACES: &str = "-n NS selects a namespace; `revoada list KIND -A` searches all of them";
+
+/// Adds the next step to the error of a change whose `--if-revision` does not match.
+pub fn with_revision_hint(error: CliError, if_revision: Option<u64>) -> CliError {
+    match (error.kind(), if_revision, &error.hint) {
+        (ErrorKind::Conflict, Some(1..), None) => {
+            error.hint("nothing was changed: check it with `revoada get`, and then pass its current revision")
+        }
+        _ => error,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;

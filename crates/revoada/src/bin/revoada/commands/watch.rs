@@ -16,7 +16,7 @@ use revoada_core::resource::ResourceRef;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::job::documents;
-use super::kinds::KindArgument;
+use super::kinds::{ALL, KindArgument};
 use super::list::LabelText;
 use super::target::{self, NamespaceFilterArguments};
 use crate::connect::CommandContext;
@@ -76,6 +76,10 @@ pub async fn run(context: &CommandContext, arguments: WatchArguments) -> Command
     let kind = kind.resolve(context, None, false).await?;
     if means_jobs {
         note("warning: a watch omits the scheduler's jobs: `revoada job list` shows them");
+    } else if !kind.is_there && kind.kind.to_string().eq_ignore_ascii_case(ALL) {
+        context
+            .out
+            .warn("`watch` follows one kind, and no kind is named `all`: `revoada list all` shows the kinds");
     } else if !kind.is_there {
         note(format!("no {} exists yet", kind.kind));
     }
