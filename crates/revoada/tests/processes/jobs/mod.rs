@@ -2,6 +2,7 @@
 
 mod containers;
 mod exclusive;
+mod mistakes;
 mod nomad;
 pub mod rig;
 mod stale;

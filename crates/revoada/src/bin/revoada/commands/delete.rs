@@ -213,6 +213,16 @@ async fn targets_in_files(
         }
         let job = document.named(&arguments.compose, namespace);
         let job = job.map_err(|error| error.hint("correct the file, or name the job with --project-name"))?;
+        if submit::is_not_from_compose(context, &job).await? {
+            let message = format!(
+                "the job {:?} was not created from a Compose file: nothing was deleted",
+                job.name
+            );
+            return Err(CliError::new(ErrorKind::Conflict, message).hint(format!(
+                "--project-name NAME selects another job; `revoada delete job {}` deletes this one",
+                job.as_arguments()
+            )));
+        }
         targets.insert(*position, DeletionTarget::of_job(job, namespace));
     }
     Ok(targets)

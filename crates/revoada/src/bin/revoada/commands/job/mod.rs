@@ -69,7 +69,7 @@ pub enum JobSubcommand {
     },
     /// Shows the groups, allocations and problems of a job
     Status(NamedJob),
-    /// Stops a job, and keeps its volumes
+    /// Stops a job; keeps its volumes, but empties its sticky disks
     Stop {
         #[command(flatten)]
         job: NamedJob,
@@ -368,6 +368,12 @@ async fn release_data(context: &CommandContext, arguments: &ReleaseArguments) ->
         released.push(
             json!({"group": one["Group"], "index": one["Index"], "node": one["NodeName"], "volumes": one["Volumes"]}),
         );
+    }
+    if places.is_empty() && (group.is_some() || node.is_some()) {
+        context.out.warn(&format!(
+            "no data matches --group or --node: `revoada job status {}` shows the job's groups and nodes",
+            job.as_arguments()
+        ));
     }
     let sentence = match places.is_empty() {
         true => "there is no such data to give up".to_owned(),

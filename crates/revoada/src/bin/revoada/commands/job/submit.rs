@@ -47,6 +47,7 @@ pub async fn submit(
     dry_run: bool,
 ) -> Result<SubmittedJob, CliError> {
     let named = &prepared.named;
+    let replaces_other = is_compose(&prepared.job) && is_not_from_compose(context, named).await?;
     let (answer, action) = match dry_run {
         true => plan(context, prepared, if_revision).await?,
         false => register(context, prepared, if_revision).await?,
@@ -58,7 +59,13 @@ pub async fn submit(
     let listed = text(&answer["Warnings"])
         .lines()
         .filter_map(|line| line.trim().strip_prefix("* "));
-    let warnings: Vec<&str> = prepared.warnings.iter().map(String::as_str).chain(listed).collect();
+    let mut warnings: Vec<&str> = prepared.warnings.iter().map(String::as_str).chain(listed).collect();
+    if replaces_other {
+        warnings.push(
+            "this replaces a job that was not created from a Compose file; to keep both, apply that job again, and \
+             pass --project-name NAME here",
+        );
+    }
     for warning in &warnings {
         note(printable(&format!("warning: {}: {warning}", named.name)));
     }
@@ -150,7 +157,7 @@ fn expect_revision(expected: Option<u64>, found: u64) -> Result<(), CliError> {
     match expected.filter(|expected| *expected != found) {
         None => Ok(()),
         Some(expected) => {
-            let message = format!("the job was expected at revision {expected}, and is at revision {found}");
+            let message = format!("the job was expected at revision {expected}, but it is at revision {found}");
             Err(CliError::new(ErrorKind::Conflict, message))
         }
     }
@@ -218,6 +225,12 @@ async fn start_failed_services(context: &CommandContext, named: &NamedJob) -> Re
         )));
     }
     Ok(())
+}
+
+/// Returns true if the job exists and no Compose file created it. A Compose file without `name` has the name of its folder,
+/// which an unrelated job may have too.
+pub async fn is_not_from_compose(context: &CommandContext, named: &NamedJob) -> Result<bool, CliError> {
+    Ok(named.find(context).await?.is_some_and(|job| !is_compose(&job)))
 }
 
 fn is_compose(job: &Value) -> bool {
