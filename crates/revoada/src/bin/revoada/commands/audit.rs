@@ -25,7 +25,7 @@ use super::kinds;
 use crate::connect::{CommandContext, RespondingNode};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::node_client::on_one_line;
-use crate::output::{OutputFormat, TextStyle, note, paint};
+use crate::output::{OutputDevice, OutputFormat, TextStyle, note, paint};
 use crate::polling::next_poll;
 
 /// The most nodes that are asked at once.
@@ -256,7 +256,7 @@ async fn print_round(
             let entry = ShownAuditLine::of(&feed.node.name, &line);
             match context.out.is_json() {
                 true => context.out.json(&entry)?,
-                false => context.out.text(&entry.render(context.out.colour()))?,
+                false => context.out.text(&entry.render(context.out.device()))?,
             }
         }
         feed.fill(&client).await?;
@@ -295,7 +295,7 @@ impl<'a> ShownAuditLine<'a> {
     }
 
     /// Renders the caller on one line and the request on the next: eight columns do not fit a terminal.
-    fn render(&self, colour: bool) -> String {
+    fn render(&self, device: OutputDevice) -> String {
         let shown = |text: &str| text.escape_debug().to_string();
         let time = super::history::whole_seconds(&self.time);
         let caller = [Some(&*time), Some(self.node), Some(self.user), self.address, self.api];
@@ -309,7 +309,7 @@ impl<'a> ShownAuditLine<'a> {
             "denied" | "unauthenticated" => TextStyle::Bad,
             _ => TextStyle::Plain,
         };
-        let outcome = paint(&shown(self.outcome), style, colour);
+        let outcome = paint(&shown(self.outcome), style, device);
         format!("{}\n  {}: {outcome}\n", caller.join("  "), request.join(" "))
     }
 }
@@ -333,7 +333,7 @@ mod tests {
             revision: Some(3),
             previous: Digest::default(),
         };
-        let text = ShownAuditLine::of("node-1", &line).render(false);
+        let text = ShownAuditLine::of("node-1", &line).render(OutputDevice::PLAIN);
         let expected = "2025-11-24T16:00:00Z  node-1  a\\u{1b}\\n\\u{202e}  192.168.100.200:51234  https\n  \
                         apply ClusterRoleBinding.revoada.dev alice: created\n";
         assert_eq!(text, expected);

@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
-use crate::output::{TableCell, TextStyle, TextTable};
+use crate::output::{OutputDevice, TableCell, TextStyle, TextTable};
 
 /// Number of hex digits of a fingerprint that the table shows; the JSON has all.
 const FINGERPRINT_DIGITS: usize = 16;
@@ -137,10 +137,10 @@ pub async fn run(context: &CommandContext, arguments: &CertsArguments) -> Comman
         authorities: Vec::new(),
         change: None,
     });
-    let (report, colour) = (CertsReport { kubernetes, https }, context.out.colour());
+    let (report, device) = (CertsReport { kubernetes, https }, context.out.device());
     context
         .out
-        .value(&report, || render(&report.kubernetes, report.https.as_ref(), colour))?;
+        .value(&report, || render(&report.kubernetes, report.https.as_ref(), device))?;
     Ok(CommandExit::Done)
 }
 
@@ -149,7 +149,7 @@ fn fingerprint(sha256: &str) -> TableCell {
 }
 
 /// Renders the certificate that each node shows, and the next step for the operator.
-fn render_nodes(https: &HttpsStatus, colour: bool) -> String {
+fn render_nodes(https: &HttpsStatus, device: OutputDevice) -> String {
     if https.nodes.is_empty() {
         return "no node serves HTTPS: `http.listen` in a node's configuration enables it\n".to_owned();
     }
@@ -170,10 +170,10 @@ fn render_nodes(https: &HttpsStatus, colour: bool) -> String {
     } else {
         ""
     };
-    table.render(colour) + next
+    table.render(device) + next
 }
 
-fn render(status: &CertsStatus, https: Option<&HttpsStatus>, colour: bool) -> String {
+fn render(status: &CertsStatus, https: Option<&HttpsStatus>, device: OutputDevice) -> String {
     let mut table = TextTable::new(&["CA", "STATE", "VALID UNTIL", "SHA-256"]);
     let https_ca = https.and_then(|https| https.ca.as_ref());
     if let Some(ca) = https_ca {
@@ -216,10 +216,10 @@ fn render(status: &CertsStatus, https: Option<&HttpsStatus>, colour: bool) -> St
         format!("\n{}: {}{waits}\n{known}", change.due, change.next)
     });
     let has_cas = https_ca.is_some() || !status.authorities.is_empty();
-    let cas = has_cas.then(|| table.render(colour) + &change);
+    let cas = has_cas.then(|| table.render(device) + &change);
     let parts: Vec<_> = cas
         .into_iter()
-        .chain(https.map(|https| render_nodes(https, colour)))
+        .chain(https.map(|https| render_nodes(https, device)))
         .collect();
     parts.join("\n")
 }
@@ -250,7 +250,10 @@ mod tests {
                         NODE    HTTPS                  CERTIFICATE\n\
                         node-1  https://10.0.0.1:7200  own\n\n\
                         a node serves its own http.crt until `revoada certs rotate --https`\n";
-        assert_eq!(render(&report.kubernetes, report.https.as_ref(), false), expected);
+        assert_eq!(
+            render(&report.kubernetes, report.https.as_ref(), OutputDevice::PLAIN),
+            expected
+        );
     }
 
     #[test]
@@ -274,10 +277,10 @@ mod tests {
                         kubernetes  signing  2036-01-01T00:00:00Z  abababababababab\n\
                         kubernetes  next     2036-01-01T00:00:00Z  abababababababab\n\n\
                         2026-01-01T00:00:00Z: the next CAs sign, once these have restarted: node-1/kubelet\n";
-        assert_eq!(render(&status, None, false), expected);
+        assert_eq!(render(&status, None, OutputDevice::PLAIN), expected);
         status.change = None;
         status.authorities[0].name = "kubernetes-front-proxy-ca".to_owned();
-        let table = render(&status, None, false);
+        let table = render(&status, None, OutputDevice::PLAIN);
         assert!(!table.contains("\n\n"));
         assert_fits(&table);
     }

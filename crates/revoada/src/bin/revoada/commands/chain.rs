@@ -12,7 +12,7 @@ use serde_json::json;
 use super::files;
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
-use crate::output::{OutputFormat, TextStyle, TextTable, paint};
+use crate::output::{OutputDevice, OutputFormat, TextStyle, TextTable, paint};
 
 /// Shows, exports and verifies the signed history
 #[derive(Debug, Args)]
@@ -85,13 +85,13 @@ pub async fn run(context: &CommandContext, arguments: ChainArguments) -> Command
 
 async fn show(context: &CommandContext) -> CommandOutcome {
     let history = context.call(async |client| client.history().await).await?;
-    let colour = context.out.colour();
-    context.out.value(&history, || render_blocks(&history, colour))?;
+    let device = context.out.device();
+    context.out.value(&history, || render_blocks(&history, device))?;
     Ok(CommandExit::Done)
 }
 
 /// Renders the blocks. `history` names the witnesses, and the reasons.
-fn render_blocks(history: &TransitionHistory, colour: bool) -> String {
+fn render_blocks(history: &TransitionHistory, device: OutputDevice) -> String {
     let mut table = TextTable::new(&["#", "DIGEST", "TIME", "CHANGE", "NODE", "BY", "WITNESSES"]);
     for item in &history.items {
         table.row([
@@ -104,7 +104,7 @@ fn render_blocks(history: &TransitionHistory, colour: bool) -> String {
             item.witnesses.len().to_string().into(),
         ]);
     }
-    table.render(colour)
+    table.render(device)
 }
 
 fn verify_file(context: &CommandContext, arguments: &ChainVerifyArguments) -> CommandOutcome {
@@ -119,12 +119,12 @@ fn verify_file(context: &CommandContext, arguments: &ChainVerifyArguments) -> Co
         .parse()
         .map_err(|error: revoada_attest::TrustError| not_keys(&error))?;
     let report = verify(&chain, &trust, &arguments.heads);
-    let colour = context.out.colour();
-    context.out.value(&report, || render(&report, colour))?;
+    let device = context.out.device();
+    context.out.value(&report, || render(&report, device))?;
     Ok(CommandExit::of_answer(report.valid))
 }
 
-fn render(report: &ChainReport, colour: bool) -> String {
+fn render(report: &ChainReport, device: OutputDevice) -> String {
     let mut text = String::new();
     for problem in &report.problems {
         text.push_str(&format!("{problem}\n"));
@@ -133,9 +133,9 @@ fn render(report: &ChainReport, colour: bool) -> String {
         text.push_str(&format!("and {} more\n", report.problems_omitted));
     }
     let verdict = if report.valid {
-        paint("valid", TextStyle::Good, colour)
+        paint("valid", TextStyle::Good, device)
     } else {
-        paint("NOT VALID", TextStyle::Bad, colour)
+        paint("NOT VALID", TextStyle::Bad, device)
     };
     let head = report.head.map_or_else(String::new, |head| format!("  head {head}\n"));
     let blocks = counted(report.blocks, "block", "blocks");
@@ -168,13 +168,13 @@ async fn trust(context: &CommandContext) -> CommandOutcome {
 
 async fn heads(context: &CommandContext) -> CommandOutcome {
     let heads = context.call(async |client| client.chain_heads().await).await?;
-    let colour = context.out.colour();
-    context.out.value(&heads, || render_heads(&heads.items, colour))?;
+    let device = context.out.device();
+    context.out.value(&heads, || render_heads(&heads.items, device))?;
     Ok(CommandExit::Done)
 }
 
 /// Renders the heads, whole, as `verify --head` needs them.
-fn render_heads(heads: &[ChainHead], colour: bool) -> String {
+fn render_heads(heads: &[ChainHead], device: OutputDevice) -> String {
     let mut table = TextTable::new(&["NODE", "#", "HEAD"]);
     for head in heads {
         table.row([
@@ -185,7 +185,7 @@ fn render_heads(heads: &[ChainHead], colour: bool) -> String {
             head.head.map_or_else(|| "-".to_owned(), |head| head.to_string()).into(),
         ]);
     }
-    table.render(colour)
+    table.render(device)
 }
 
 #[cfg(test)]
@@ -211,7 +211,7 @@ mod tests {
             witnesses: vec!["node-102".to_owned(), "node-103".to_owned()],
             digest: Digest::from_bytes([2; 32]),
         };
-        let blocks = render_blocks(&TransitionHistory { items: vec![block] }, false);
+        let blocks = render_blocks(&TransitionHistory { items: vec![block] }, OutputDevice::PLAIN);
         let row = "1234  02020202  2026-12-23T19:49:06Z  quarantine  node-100  node-101  2\n";
         assert!(blocks.ends_with(row), "{blocks}");
         assert_fits(&blocks);
@@ -222,7 +222,7 @@ mod tests {
             index: Some(999),
             head: Some(Digest::from_bytes([2; 32])),
         };
-        let heads = render_heads(&[head], false);
+        let heads = render_heads(&[head], OutputDevice::PLAIN);
         assert!(heads.contains(&"02".repeat(32)), "{heads}");
         assert_fits(&heads);
     }

@@ -12,7 +12,7 @@ use serde_json::json;
 use super::files;
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
-use crate::output::{OutputFormat, TextStyle, indented_paragraph, paint};
+use crate::output::{OutputDevice, OutputFormat, TextStyle, indented_paragraph, paint};
 
 /// Validates a declaration, without a cluster
 #[derive(Debug, Args)]
@@ -50,8 +50,8 @@ pub fn run(context: &CommandContext, arguments: &CheckArguments) -> CommandOutco
     let file = arguments.file.as_deref();
     let file = file.ok_or_else(|| CliError::invalid("name a declaration: `revoada check FILE`"))?;
     let verdict = judge(file, check_for_start)?;
-    let colour = context.out.colour();
-    context.out.value(&verdict, || render(&verdict, colour))?;
+    let device = context.out.device();
+    context.out.value(&verdict, || render(&verdict, device))?;
     Ok(CommandExit::of_answer(verdict.declaration.is_some()))
 }
 
@@ -151,10 +151,10 @@ pub fn nodes_min(declaration: &ClusterDeclaration) -> usize {
 }
 
 /// Renders a verdict for people.
-fn render(verdict: &DeclarationValidation, colour: bool) -> String {
+fn render(verdict: &DeclarationValidation, device: OutputDevice) -> String {
     let mut text = String::new();
     for finding in &verdict.findings {
-        text.push_str(&finding_text(finding, colour));
+        text.push_str(&finding_text(finding, device));
     }
     match &verdict.declaration {
         Some(validated) => text.push_str(&format!(
@@ -168,10 +168,10 @@ fn render(verdict: &DeclarationValidation, colour: bool) -> String {
 }
 
 /// Renders an error or a warning for people: the problem, its position, and the remedy.
-pub fn finding_text(finding: &DeclarationFinding, colour: bool) -> String {
+pub fn finding_text(finding: &DeclarationFinding, device: OutputDevice) -> String {
     format!(
         "{}[{}] {}: {}\n  {}\n",
-        paint(finding.severity.name(), style(finding.severity), colour),
+        paint(finding.severity.name(), style(finding.severity), device),
         finding.code,
         finding.path,
         finding.message,
@@ -192,15 +192,15 @@ fn explain(context: &CommandContext) -> CommandOutcome {
         .iter()
         .map(|code| json!({"code": code.name(), "severity": code.severity().name(), "explanation": code.explain()}))
         .collect();
-    let colour = context.out.colour();
-    context.out.value(&json!({ "codes": codes }), || explanations(colour))?;
+    let device = context.out.device();
+    context.out.value(&json!({ "codes": codes }), || explanations(device))?;
     Ok(CommandExit::Done)
 }
 
-fn explanations(colour: bool) -> String {
+fn explanations(device: OutputDevice) -> String {
     let paragraphs = FindingCode::ALL.iter().map(|code| {
-        let name = paint(code.name(), TextStyle::Bold, colour);
-        let severity = paint(code.severity().name(), style(code.severity()), colour);
+        let name = paint(code.name(), TextStyle::Bold, device);
+        let severity = paint(code.severity().name(), style(code.severity()), device);
         format!("{name} ({severity})\n{}", indented_paragraph(code.explain()))
     });
     paragraphs.collect::<Vec<_>>().join("\n")
@@ -229,6 +229,6 @@ mod tests {
 
     #[test]
     fn the_explanations_fit_a_terminal() {
-        assert_fits(&explanations(false));
+        assert_fits(&explanations(OutputDevice::PLAIN));
     }
 }

@@ -15,7 +15,7 @@ use super::{check, declaration_file, files};
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::local::make::random_hex;
-use crate::output::{TextTable, note};
+use crate::output::{OutputDevice, TextTable, note};
 
 /// Creates or shows a cluster file, for your own servers
 #[derive(Debug, Args)]
@@ -191,12 +191,12 @@ fn show(context: &CommandContext, cluster_file: &cluster_file::ClusterFile) -> C
         "digest": cluster_file.digest(), "id": declaration.id(), "name": declaration.name(),
         "declaration": declaration.digest(), "token": cluster_file.token_digest().is_some(), "founders": initial_members,
     });
-    let colour = context.out.colour();
-    context.out.value(&value, || render(cluster_file, colour))?;
+    let device = context.out.device();
+    context.out.value(&value, || render(cluster_file, device))?;
     Ok(CommandExit::Done)
 }
 
-fn render(cluster_file: &cluster_file::ClusterFile, colour: bool) -> String {
+fn render(cluster_file: &cluster_file::ClusterFile, device: OutputDevice) -> String {
     let first = cluster_file.first_voters();
     let declaration = cluster_file.declaration();
     let mut table = TextTable::new(&["NAME", "VOTER", "ZONE", "RACK", "ID"]);
@@ -215,7 +215,7 @@ fn render(cluster_file: &cluster_file::ClusterFile, colour: bool) -> String {
         declaration.id(),
         cluster_file.digest()
     );
-    head + &table.render(colour)
+    head + &table.render(device)
 }
 
 #[cfg(test)]
@@ -235,7 +235,7 @@ mod tests {
         });
         let cluster_file =
             cluster_file::ClusterFile::validate(declaration.into_result().unwrap(), members, None).unwrap();
-        let text = render(&cluster_file, false);
+        let text = render(&cluster_file, OutputDevice::PLAIN);
         assert!(
             text.contains("\nserver-1.example.com  yes    eu-central-1a  rack-17  "),
             "{text}"

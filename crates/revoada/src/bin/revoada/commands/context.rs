@@ -99,7 +99,7 @@ fn list(context: &CommandContext, folder: &ContextFolder) -> Result<(), CliError
         note("there are no contexts: `revoada login URL` saves one");
     }
     let all = json!({"current": current, "items": items});
-    context.out.value(&all, || table.render(context.out.colour()))
+    context.out.value(&all, || table.render(context.out.device()))
 }
 
 /// Returns a context as `-o json` prints it.

@@ -11,7 +11,7 @@ use revoada_core::declaration::{
 use super::check;
 use crate::failure::CliError;
 use crate::local::folder::folder_of;
-use crate::output::note;
+use crate::output::{OutputDevice, note};
 
 /// Returns a valid declaration, and prints its warnings.
 pub fn accept(validation: DeclarationValidation) -> Result<ClusterDeclaration, CliError> {
@@ -34,7 +34,7 @@ fn print_warnings(findings: &[DeclarationFinding]) {
         .iter()
         .filter(|finding| finding.severity == FindingSeverity::Warning)
     {
-        let text = check::finding_text(finding, false);
+        let text = check::finding_text(finding, OutputDevice::PLAIN);
         if PRINTED.lock().insert(text.clone()) {
             note(text.trim_end());
         }

@@ -8,7 +8,7 @@ use revoada_store::admin::{ClusterEvent, ClusterEventKind, ClusterEvents};
 
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
-use crate::output::{OutputFormat, TextStyle, paint};
+use crate::output::{OutputDevice, OutputFormat, TextStyle, continuation_lines, paint};
 use crate::polling::next_poll;
 
 /// Widths of the columns, which have to be known before the rows.
@@ -50,7 +50,7 @@ pub async fn run(context: &CommandContext, arguments: &EventsArguments) -> Comma
             }
             match format {
                 OutputFormat::Json => context.out.json(event)?,
-                _ => context.out.line(&line(event, context.out.colour()))?,
+                _ => context.out.line(&line(event, context.out.device()))?,
             }
         }
         if !arguments.follow {
@@ -72,8 +72,8 @@ fn is_recent(event: &ClusterEvent, oldest: Option<SystemTime>) -> bool {
     time.is_none_or(|time| oldest.is_none_or(|oldest| time >= oldest))
 }
 
-/// Renders an event on one line.
-fn line(event: &ClusterEvent, colour: bool) -> String {
+/// Renders an event on one line. On a terminal, a detail that does not fit goes below it.
+fn line(event: &ClusterEvent, device: OutputDevice) -> String {
     let style = match event.event {
         ClusterEventKind::NodeDown
         | ClusterEventKind::Quarantined
@@ -83,14 +83,17 @@ fn line(event: &ClusterEvent, colour: bool) -> String {
         ClusterEventKind::LeaderChanged | ClusterEventKind::Joined | ClusterEventKind::Removed => TextStyle::Plain,
     };
     let kind = format!("{:<KIND_COLUMNS$}", event.event.name());
-    let text = format!(
-        "{}  {}  {:<NODE_COLUMNS$}  {}",
-        event.time,
-        paint(&kind, style, colour),
-        event.node,
-        event.detail
-    );
-    text.trim_end().to_owned()
+    let row = |kind: &str, detail: &str| {
+        let text = format!("{}  {kind}  {:<NODE_COLUMNS$}  {detail}", event.time, event.node);
+        text.trim_end().to_owned()
+    };
+    let painted = paint(&kind, style, device);
+    match device.columns {
+        Some(columns) if !event.detail.is_empty() && !device.fits(&row(&kind, &event.detail)) => {
+            row(&painted, "") + "\n" + &continuation_lines(&event.detail, columns).join("\n")
+        }
+        _ => row(&painted, &event.detail),
+    }
 }
 
 #[cfg(test)]
@@ -112,11 +115,21 @@ mod tests {
     }
 
     #[test]
+    fn a_long_detail_goes_below_its_event_only_on_a_terminal() {
+        let detail = "no contact for 24 s; its Pods start on other machines";
+        let event = event(ClusterEventKind::OutOfService, detail);
+        assert_eq!(line(&event, OutputDevice::PLAIN).lines().count(), 1);
+        let text = line(&event, OutputDevice::terminal(80));
+        assert!(text.ends_with(&format!("node-1\n  {detail}")), "{text}");
+        assert_fits(&text);
+    }
+
+    #[test]
     fn an_event_is_a_line_with_its_time_first() {
-        let text = line(&event(ClusterEventKind::LeaderChanged, "term 4"), false);
+        let text = line(&event(ClusterEventKind::LeaderChanged, "term 4"), OutputDevice::PLAIN);
         assert_eq!(text, "2026-12-24T03:00:00.250Z  leader-changed  node-1        term 4");
         assert_fits(&text);
-        let text = line(&event(ClusterEventKind::NodeDown, ""), false);
+        let text = line(&event(ClusterEventKind::NodeDown, ""), OutputDevice::PLAIN);
         assert_eq!(text, "2026-12-24T03:00:00.250Z  node-down       node-1");
     }
 

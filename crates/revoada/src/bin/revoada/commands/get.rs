@@ -127,7 +127,7 @@ pub async fn run(context: &CommandContext, arguments: GetArguments) -> CommandOu
     } else {
         let mut table = table(true);
         row(&mut table, &content, got.changed.as_ref());
-        context.out.text(&table.render(context.out.colour()))?;
+        context.out.text(&table.render(context.out.device()))?;
     }
     Ok(CommandExit::Done)
 }

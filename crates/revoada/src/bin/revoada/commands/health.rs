@@ -6,17 +6,17 @@ use revoada_store::admin::HealthReport;
 
 use crate::connect::CommandContext;
 use crate::failure::{CommandExit, CommandOutcome};
-use crate::output::{TableCell, TextStyle, TextTable};
+use crate::output::{OutputDevice, TableCell, TextStyle, TextTable};
 
 pub async fn run(context: &CommandContext) -> CommandOutcome {
     let report = context.call(async |client| client.health().await).await?;
-    let colour = context.out.colour();
-    context.out.value(&report, || render(&report, colour))?;
+    let device = context.out.device();
+    context.out.value(&report, || render(&report, device))?;
     Ok(CommandExit::of_answer(report.healthy))
 }
 
 /// Renders checks as a table.
-pub fn table(checks: &[HealthCheck], colour: bool) -> String {
+pub fn table(checks: &[HealthCheck], device: OutputDevice) -> String {
     let mut table = TextTable::new(&["CHECK", "OK", "DETAIL"]).wrapped();
     for check in checks {
         let ok = if check.is_warning() {
@@ -28,10 +28,10 @@ pub fn table(checks: &[HealthCheck], colour: bool) -> String {
         };
         table.row([check.name.as_str().into(), ok, check.detail.as_str().into()]);
     }
-    table.render(colour)
+    table.render(device)
 }
 
-fn render(report: &HealthReport, colour: bool) -> String {
+fn render(report: &HealthReport, device: OutputDevice) -> String {
     let warnings = report.checks.iter().filter(|check| check.is_warning()).count() as u64;
     let verdict = match (report.healthy, warnings) {
         (false, _) => "not healthy".to_owned(),
@@ -40,7 +40,7 @@ fn render(report: &HealthReport, colour: bool) -> String {
     };
     format!(
         "{verdict}\n{}{}, {}, data {} ms old\n",
-        table(&report.checks, colour),
+        table(&report.checks, device),
         counted(report.resource_count, "resource", "resources"),
         counted(report.subscriber_count, "watch", "watches"),
         report.freshness_ms,
@@ -83,7 +83,7 @@ redundancy  NO   2 of 3 declared voters are alive and caught up; the cluster
                  tolerates no further failure
 12 resources, 3 watches, data 8 ms old
 ";
-        assert_eq!(render(&report, false), text);
+        assert_eq!(render(&report, OutputDevice::PLAIN), text);
         assert_fits(text);
     }
 
@@ -98,7 +98,7 @@ redundancy  NO   2 of 3 declared voters are alive and caught up; the cluster
             subscriber_count: 1,
             freshness_ms: 8,
         };
-        let text = render(&report, false);
+        let text = render(&report, OutputDevice::PLAIN);
         assert!(text.ends_with("\n1 resource, 1 watch, data 8 ms old\n"), "{text}");
     }
 }

@@ -13,7 +13,7 @@ use super::kinds::KindArgument;
 use super::target;
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
-use crate::output::{TextStyle, TextTable, paint, printable, render_differences};
+use crate::output::{OutputDevice, TextStyle, TextTable, paint, printable, render_differences};
 
 /// The text in place of the author of a change that was not recorded.
 pub const UNKNOWN_AUTHOR: &str = "(unknown)";
@@ -47,12 +47,12 @@ pub async fn run(context: &CommandContext, arguments: HistoryArguments) -> Comma
         let versions = explain_absence(context, kind, namespace, versions).await?;
         context
             .out
-            .value(&versions, || render_versions(&versions, context.out.colour()))?;
+            .value(&versions, || render_versions(&versions, context.out.device()))?;
         return Ok(CommandExit::Done);
     }
     let history = context.call(async |client| client.history().await).await?;
-    let colour = context.out.colour();
-    context.out.value(&history, || render(&history, colour))?;
+    let device = context.out.device();
+    context.out.value(&history, || render(&history, device))?;
     Ok(CommandExit::Done)
 }
 
@@ -112,7 +112,7 @@ pub fn changed_by(changed: Option<&ChangedBy>) -> String {
     })
 }
 
-fn render_versions(versions: &ListedVersions, colour: bool) -> String {
+fn render_versions(versions: &ListedVersions, device: OutputDevice) -> String {
     let mut text = printable(&versions.resource.to_string()) + "\n";
     for version in &versions.items {
         let revision = match version.revision {
@@ -126,12 +126,12 @@ fn render_versions(versions: &ListedVersions, colour: bool) -> String {
         let time = version.time.as_ref().map(|time| format!(" at {}", whole_seconds(time)));
         let heading = format!("{revision}: {action} by {author}{}", time.unwrap_or_default());
         let differences = match &version.differences {
-            Some(differences) => render_differences(differences, colour),
+            Some(differences) => render_differences(differences, device),
             None => "    the difference is not kept\n".to_owned(),
         };
         text.extend([
             "\n",
-            &paint(&printable(&heading), TextStyle::Bold, colour),
+            &paint(&printable(&heading), TextStyle::Bold, device),
             "\n",
             &differences,
         ]);
@@ -139,7 +139,7 @@ fn render_versions(versions: &ListedVersions, colour: bool) -> String {
     text
 }
 
-fn render(history: &TransitionHistory, colour: bool) -> String {
+fn render(history: &TransitionHistory, device: OutputDevice) -> String {
     let mut table = TextTable::new(&["#", "TIME", "NODE", "CHANGE", "DETAIL"]).wrapped();
     for item in &history.items {
         table.row([
@@ -150,7 +150,7 @@ fn render(history: &TransitionHistory, colour: bool) -> String {
             detail(item).into(),
         ]);
     }
-    table.render(colour)
+    table.render(device)
 }
 
 /// Returns a time in RFC 3339 without the fraction of its second.
@@ -207,7 +207,7 @@ mod tests {
             witnesses: [2, 3, 2, 4, 5, 6].map(|number| format!("node-{number}")).into(),
             digest: Digest::from_bytes([2; 32]),
         };
-        let text = render(&TransitionHistory { items: vec![item] }, false);
+        let text = render(&TransitionHistory { items: vec![item] }, OutputDevice::PLAIN);
         assert_fits(&text);
         let words = text.split_whitespace().collect::<Vec<_>>().join(" ");
         let expected = "117 2025-11-24T16:00:00Z node-12 promote worker → control-plane: it replaces node-11, which is \

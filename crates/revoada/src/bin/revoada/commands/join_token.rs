@@ -15,7 +15,7 @@ use serde_json::json;
 
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
-use crate::output::{TextTable, note};
+use crate::output::{OutputDevice, TextTable, note};
 
 /// Creates, lists and revokes join tokens
 #[derive(Debug, Args)]
@@ -133,8 +133,8 @@ pub async fn run(context: &CommandContext, arguments: &JoinTokenArguments) -> Co
         JoinTokenCommand::Create(terms) => create(context, terms).await,
         JoinTokenCommand::List => {
             let permits = context.call(async |client| client.join_permits().await).await?;
-            let colour = context.out.colour();
-            context.out.value(&permits, || table(&permits, colour))?;
+            let device = context.out.device();
+            context.out.value(&permits, || table(&permits, device))?;
             Ok(CommandExit::Done)
         }
         JoinTokenCommand::Revoke {
@@ -234,7 +234,7 @@ pub async fn admit(context: &CommandContext, arguments: &AdmitArguments) -> Comm
     Ok(CommandExit::Done)
 }
 
-fn table(permits: &JoinPermitList, colour: bool) -> String {
+fn table(permits: &JoinPermitList, device: OutputDevice) -> String {
     if permits.items.is_empty() {
         return "there are no join tokens\n".to_owned();
     }
@@ -257,7 +257,7 @@ fn table(permits: &JoinPermitList, colour: bool) -> String {
             used_by.into(),
         ]);
     }
-    table.render(colour)
+    table.render(device)
 }
 
 #[cfg(test)]
@@ -281,6 +281,6 @@ mod tests {
             used_by: Some("node-12".to_owned()),
             shared: None,
         };
-        assert_fits(&table(&JoinPermitList { items: vec![permit] }, false));
+        assert_fits(&table(&JoinPermitList { items: vec![permit] }, OutputDevice::PLAIN));
     }
 }

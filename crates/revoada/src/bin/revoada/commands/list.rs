@@ -147,7 +147,7 @@ async fn add_jobs(
             let gap = if listed.items.is_empty() { "" } else { "\n" };
             context
                 .out
-                .text(&(documents::table(&stubs).render(context.out.colour()) + gap))?;
+                .text(&(documents::table(&stubs).render(context.out.device()) + gap))?;
         }
         OutputFormat::Name => context.out.text(&documents::names(&stubs))?,
         _ => listed.items.extend(documents::documents(context, &stubs).await?),
@@ -167,7 +167,7 @@ fn print(context: &CommandContext, listed: &ListedResources) -> Result<(), CliEr
             for (index, item) in listed.items.iter().enumerate() {
                 row(&mut table, item, listed.changed.get(index).and_then(Option::as_ref));
             }
-            out.text(&table.render(out.colour()))
+            out.text(&table.render(out.device()))
         }
         OutputFormat::Name => {
             let names = listed.items.iter().map(|item| {
@@ -222,7 +222,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::output::assert_fits;
+    use crate::output::{OutputDevice, assert_fits};
 
     #[test]
     fn the_table_of_usual_resources_fits_a_terminal() {
@@ -234,6 +234,6 @@ mod tests {
             &json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": metadata}),
             None,
         );
-        assert_fits(&table.render(false));
+        assert_fits(&table.render(OutputDevice::PLAIN));
     }
 }

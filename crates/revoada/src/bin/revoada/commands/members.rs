@@ -7,24 +7,24 @@ use revoada_store::admin::{ClusterStatus, NodeStatus};
 use super::status::{address, lag_cell, membership_cell, raft, role_cell, state_cell, untrusted_nodes};
 use crate::connect::CommandContext;
 use crate::failure::{CommandExit, CommandOutcome};
-use crate::output::TextTable;
+use crate::output::{OutputDevice, TextTable};
 
 pub async fn members(context: &CommandContext) -> CommandOutcome {
     print(context, addresses).await
 }
 
 /// Prints a table of the members, and that of the untrusted nodes.
-async fn print(context: &CommandContext, table: fn(&[NodeStatus], bool) -> String) -> CommandOutcome {
+async fn print(context: &CommandContext, table: fn(&[NodeStatus], OutputDevice) -> String) -> CommandOutcome {
     let ClusterStatus { nodes, untrusted, .. } = context.find().await?.status;
     let members = Members { nodes, untrusted };
-    let colour = context.out.colour();
+    let device = context.out.device();
     context.out.value(&members, || {
-        table(&members.nodes, colour) + &untrusted_nodes(&members.untrusted, colour)
+        table(&members.nodes, device) + &untrusted_nodes(&members.untrusted, device)
     })?;
     Ok(CommandExit::Done)
 }
 
-fn addresses(nodes: &[NodeStatus], colour: bool) -> String {
+fn addresses(nodes: &[NodeStatus], device: OutputDevice) -> String {
     let mut table = TextTable::new(&["NAME", "ALIVE", "ADDRESS", "PID", "MEMORY", "VERSION", "ID"]);
     for node in nodes {
         table.row([
@@ -37,14 +37,14 @@ fn addresses(nodes: &[NodeStatus], colour: bool) -> String {
             node.id.short().into(),
         ]);
     }
-    table.render(colour)
+    table.render(device)
 }
 
 pub async fn roles(context: &CommandContext) -> CommandOutcome {
     print(context, positions).await
 }
 
-fn positions(nodes: &[NodeStatus], colour: bool) -> String {
+fn positions(nodes: &[NodeStatus], device: OutputDevice) -> String {
     let mut table = TextTable::new(&["NAME", "ROLE", "STATE", "ALIVE", "RAFT", "APPLIED", "LAG"]);
     for node in nodes {
         table.row([
@@ -57,7 +57,7 @@ fn positions(nodes: &[NodeStatus], colour: bool) -> String {
             lag_cell(node),
         ]);
     }
-    table.render(colour)
+    table.render(device)
 }
 
 #[cfg(test)]
@@ -77,21 +77,21 @@ node-1  alive  127.0.0.1:7101  4001  33.0 MiB  0.1.0    01010101
 node-2  dead   127.0.0.1:7102  -     -         0.1.0    02020202
 node-3  alive  127.0.0.1:7103  4003  33.0 MiB  0.1.0    03030303
 ";
-        assert_eq!(addresses(&nodes, false), text);
+        assert_eq!(addresses(&nodes, OutputDevice::PLAIN), text);
         let text = "\
 NAME    ROLE           STATE   ALIVE  RAFT     APPLIED  LAG
 node-1  control-plane  active  alive  leader   10       0
 node-2  control-plane  active  dead   voter    10       0
 node-3  worker         active  alive  standby  10       0
 ";
-        assert_eq!(positions(&nodes, false), text);
+        assert_eq!(positions(&nodes, OutputDevice::PLAIN), text);
     }
 
     #[test]
     fn a_node_that_has_not_announced_its_port_has_no_address() {
         let mut nodes = example().nodes;
         nodes[1].address = "0.0.0.0:0".parse().unwrap();
-        let text = addresses(&nodes, false);
+        let text = addresses(&nodes, OutputDevice::PLAIN);
         assert!(text.contains("\nnode-2  dead   -  "), "{text}");
     }
 
@@ -108,7 +108,7 @@ node-3  worker         active  alive  standby  10       0
             node.applied = 123_456_789;
             node.lag = 12_345;
         }
-        assert_fits(&addresses(&nodes, false));
-        assert_fits(&positions(&nodes, false));
+        assert_fits(&addresses(&nodes, OutputDevice::PLAIN));
+        assert_fits(&positions(&nodes, OutputDevice::PLAIN));
     }
 }

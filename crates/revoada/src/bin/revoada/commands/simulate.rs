@@ -20,7 +20,7 @@ use self::drawing::DrawingFile;
 use super::{check, declaration_file, files};
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
-use crate::output::{TableCell, TextStyle, TextTable, note};
+use crate::output::{OutputDevice, TableCell, TextStyle, TextTable, note};
 
 /// Number of nodes without `--nodes`: as many as `up` starts.
 const NODES_DEFAULT: usize = 5;
@@ -170,10 +170,10 @@ pub fn run(context: &CommandContext, arguments: &SimulateArguments) -> CommandOu
             })
             .collect(),
     };
-    let colour = context.out.colour();
+    let device = context.out.device();
     context
         .out
-        .value(&answer, || render(arguments, &faults, &subjects, &reports, colour))?;
+        .value(&answer, || render(arguments, &faults, &subjects, &reports, device))?;
     if std::io::stderr().is_terminal() {
         note(format!("simulated in {:.1} s", began.elapsed().as_secs_f64()));
     }
@@ -283,7 +283,7 @@ fn render(
     faults: &Faults,
     subjects: &[SimulatedCluster],
     reports: &[Report],
-    colour: bool,
+    device: OutputDevice,
 ) -> String {
     let mut headings = vec!["METRIC"];
     headings.extend(subjects.iter().map(|subject| subject.heading));
@@ -366,7 +366,7 @@ fn render(
         "{}\n{}{}{}",
         title(arguments, faults),
         declarations.collect::<Vec<_>>().concat(),
-        table.render(colour),
+        table.render(device),
         left_out(arguments, faults)
     )
 }
@@ -522,6 +522,6 @@ mod tests {
             report.reduced_redundancy.total_ms = 24_000_000_000;
             report
         });
-        assert_fits(&render(&arguments, &faults, &subjects, &reports, false));
+        assert_fits(&render(&arguments, &faults, &subjects, &reports, OutputDevice::PLAIN));
     }
 }

@@ -14,7 +14,7 @@ use super::declare::{self, NEXT_AFTER_REFUSAL};
 use crate::connect::CommandContext;
 use crate::failure::{CommandExit, CommandOutcome};
 use crate::node_client;
-use crate::output::{TableCell, TextStyle, TextTable, paint, printable};
+use crate::output::{OutputDevice, TableCell, TextStyle, TextTable, paint, printable};
 
 pub async fn run(context: &CommandContext) -> CommandOutcome {
     let status = match context.find().await {
@@ -26,10 +26,10 @@ pub async fn run(context: &CommandContext) -> CommandOutcome {
         }
         Err(error) => return Err(error),
     };
-    let colour = context.out.colour();
+    let device = context.out.device();
     context
         .out
-        .value(&status, || render(&status, colour) + &for_etcdctl(&status))?;
+        .value(&status, || render(&status, device) + &for_etcdctl(&status))?;
     Ok(CommandExit::Done)
 }
 
@@ -53,7 +53,7 @@ fn render_local(local: &LocalUntrustedStatus) -> String {
 }
 
 /// Renders the untrusted nodes; empty if there are none.
-pub fn untrusted_nodes(nodes: &[UntrustedNodeStatus], colour: bool) -> String {
+pub fn untrusted_nodes(nodes: &[UntrustedNodeStatus], device: OutputDevice) -> String {
     if nodes.is_empty() {
         return String::new();
     }
@@ -69,7 +69,7 @@ pub fn untrusted_nodes(nodes: &[UntrustedNodeStatus], colour: bool) -> String {
             node.id.short().into(),
         ]);
     }
-    format!("\n{}", table.render(colour))
+    format!("\n{}", table.render(device))
 }
 
 /// Returns the shell command that gives `etcdctl` the addresses of the nodes that hold data; empty if none serves the
@@ -89,33 +89,33 @@ pub fn for_etcdctl(status: &ClusterStatus) -> String {
 }
 
 /// The status for people: a line about the cluster, and a row per node.
-pub fn render(status: &ClusterStatus, colour: bool) -> String {
+pub fn render(status: &ClusterStatus, device: OutputDevice) -> String {
     let backend = status.backend.as_ref().map_or_else(String::new, |backend| {
         let style = if backend.ok { TextStyle::Good } else { TextStyle::Bad };
         format!(
             "resources are stored in {}: {}\n",
             backend.name,
-            paint(&printable(&backend.detail), style, colour)
+            paint(&printable(&backend.detail), style, device)
         )
     });
     // A detail can begin with another node's text, which must not start a line: users pass one line to `eval`.
     let warnings = status.warnings.iter().map(|warning| {
         let detail = printable(warning.detail.trim_start_matches("warning: "));
-        paint(&format!("warning: {detail}"), TextStyle::Bad, colour) + "\n"
+        paint(&format!("warning: {detail}"), TextStyle::Bad, device) + "\n"
     });
     let warnings: String = warnings.collect();
     format!(
         "{}\n{backend}{}{warnings}{}{}{}",
-        headline(status, colour),
-        upgrade_text(status, colour) + &outdated(status, colour),
-        nodes(&status.nodes).render(colour) + &untrusted_nodes(&status.untrusted, colour),
-        problems(&status.nodes, colour),
-        programs(&status.nodes, colour)
+        headline(status, device),
+        upgrade_text(status, device) + &outdated(status, device),
+        nodes(&status.nodes).render(device) + &untrusted_nodes(&status.untrusted, device),
+        problems(&status.nodes, device),
+        programs(&status.nodes, device)
     )
 }
 
 /// Names the nodes that have yet to act on a change of the declaration.
-fn outdated(status: &ClusterStatus, colour: bool) -> String {
+fn outdated(status: &ClusterStatus, device: OutputDevice) -> String {
     let names: Vec<&str> = status
         .nodes
         .iter()
@@ -124,7 +124,7 @@ fn outdated(status: &ClusterStatus, colour: bool) -> String {
         .collect();
     if let Some(refusal) = declare::refusal(status) {
         let refusal = printable(&refusal);
-        return paint(&format!("{refusal}\n  {NEXT_AFTER_REFUSAL}"), TextStyle::Bad, colour) + "\n";
+        return paint(&format!("{refusal}\n  {NEXT_AFTER_REFUSAL}"), TextStyle::Bad, device) + "\n";
     }
     if names.is_empty() {
         return String::new();
@@ -133,28 +133,28 @@ fn outdated(status: &ClusterStatus, colour: bool) -> String {
         "the declaration has changed: {} will restart, one at a time",
         names.join(", ")
     );
-    paint(&line, TextStyle::Warn, colour) + "\n"
+    paint(&line, TextStyle::Warn, device) + "\n"
 }
 
 /// Describes an upgrade that is under way, and the nodes that it waits for.
-pub fn upgrade_text(status: &ClusterStatus, colour: bool) -> String {
+pub fn upgrade_text(status: &ClusterStatus, device: OutputDevice) -> String {
     let Some(upgrade) = &status.cluster.upgrade else {
         return String::new();
     };
     if upgrade.waits_for.is_empty() {
         let ready =
             "every node runs the new version: `revoada upgrade finish` ends the upgrade, until then each can roll back";
-        return paint(ready, TextStyle::Warn, colour) + "\n";
+        return paint(ready, TextStyle::Warn, device) + "\n";
     }
     let waits = upgrade.waits_for.iter().map(|outdated| {
         let line = format!("the upgrade is waiting for {}: {}", outdated.node, outdated.why);
-        paint(&printable(&line), TextStyle::Warn, colour) + "\n"
+        paint(&printable(&line), TextStyle::Warn, device) + "\n"
     });
     waits.collect()
 }
 
 /// Renders the problems of the nodes, each with its time and the remedy; empty if there are none.
-fn problems(nodes: &[NodeStatus], colour: bool) -> String {
+fn problems(nodes: &[NodeStatus], device: OutputDevice) -> String {
     let mut table = TextTable::new(&["NODE", "SINCE", "PROBLEM"]).wrapped();
     let problems = nodes
         .iter()
@@ -170,12 +170,12 @@ fn problems(nodes: &[NodeStatus], colour: bool) -> String {
     }
     match is_empty {
         true => String::new(),
-        false => format!("\n{}", table.render(colour)),
+        false => format!("\n{}", table.render(device)),
     }
 }
 
 /// Renders the components that the nodes run for their roles; empty if there are none.
-fn programs(nodes: &[NodeStatus], colour: bool) -> String {
+fn programs(nodes: &[NodeStatus], device: OutputDevice) -> String {
     if nodes.iter().all(|node| node.programs.is_empty()) {
         return String::new();
     }
@@ -204,7 +204,7 @@ fn programs(nodes: &[NodeStatus], colour: bool) -> String {
             reasons.join(": ").into(),
         ]);
     }
-    format!("\n{}", table.render(colour))
+    format!("\n{}", table.render(device))
 }
 
 /// Renders a number of failures.
@@ -225,7 +225,7 @@ pub const fn quorum_word(state: QuorumState) -> &'static str {
     }
 }
 
-fn headline(status: &ClusterStatus, colour: bool) -> String {
+fn headline(status: &ClusterStatus, device: OutputDevice) -> String {
     let cluster = &status.cluster;
     let redundancy = &cluster.redundancy;
     let state = match cluster.state {
@@ -246,11 +246,11 @@ fn headline(status: &ClusterStatus, colour: bool) -> String {
     };
     format!(
         "{} {} {}, revision {}\n{leader}; {}",
-        paint(&cluster.name, TextStyle::Bold, colour),
-        paint(&format!("({})", cluster.id), TextStyle::Dim, colour),
-        paint(quorum_word(cluster.state), state, colour),
+        paint(&cluster.name, TextStyle::Bold, device),
+        paint(&format!("({})", cluster.id), TextStyle::Dim, device),
+        paint(quorum_word(cluster.state), state, device),
         cluster.revision,
-        paint(&voters, if whole { TextStyle::Good } else { TextStyle::Warn }, colour),
+        paint(&voters, if whole { TextStyle::Good } else { TextStyle::Warn }, device),
     )
 }
 
@@ -440,7 +440,7 @@ node-1  control-plane  active  alive  leader   0    1m01s  0.1.0
 node-2  control-plane  active  dead   voter    0    -      0.1.0
 node-3  worker         active  alive  standby  0    1m01s  0.1.0
 ";
-        assert_eq!(render(&example(), false), text);
+        assert_eq!(render(&example(), OutputDevice::PLAIN), text);
     }
 
     #[test]
@@ -454,7 +454,7 @@ node-3  worker         active  alive  standby  0    1m01s  0.1.0
                 why: "it is down".to_owned(),
             }],
         });
-        let text = render(&status, false);
+        let text = render(&status, OutputDevice::PLAIN);
         assert!(
             text.contains("\nthe upgrade is waiting for node-2: it is down\nNAME"),
             "{text}"
@@ -463,7 +463,7 @@ node-3  worker         active  alive  standby  0    1m01s  0.1.0
             to: 1,
             waits_for: Vec::new(),
         });
-        let text = render(&status, false);
+        let text = render(&status, OutputDevice::PLAIN);
         assert!(text.contains("`revoada upgrade finish` ends the upgrade"), "{text}");
     }
 
@@ -497,7 +497,7 @@ node-3  worker         active  alive  standby  0    1m01s  0.1.0
         };
         status.warnings = vec![check.clone()];
         status.backend = Some(check);
-        let text = render(&status, false);
+        let text = render(&status, OutputDevice::PLAIN);
         assert_eq!(text.matches("a\\nexport B=c").count(), 4, "{text}");
         assert!(!text.lines().any(|line| line.starts_with("export")), "{text}");
     }
@@ -530,7 +530,7 @@ node-3  worker         active  alive  standby  0    1m01s  0.1.0
             ok: false,
             detail: "Nomad does not answer".to_owned(),
         });
-        let text = render(&status, false);
+        let text = render(&status, OutputDevice::PLAIN);
         assert!(
             text.contains("\nresources are stored in nomad-http: Nomad does not answer\nNAME"),
             "{text}"
@@ -559,7 +559,7 @@ node-3  worker         active  alive  standby  0    1m01s  0.1.0
             ),
             component("kubelet", ProgramState::Ready, "1.36.2", ""),
         ];
-        let text = render(&status, false);
+        let text = render(&status, OutputDevice::PLAIN);
         let end = "
 
 NODE    COMPONENT                VERSION  STATE      REASON
@@ -585,7 +585,7 @@ node-1  kubelet                  1.36.1   ready      update to 1.36.2
             node.uptime_ms = Some(100 * 86_400_000);
             node.version = "0.10.12".to_owned();
         }
-        assert_fits(&render(&status, false));
+        assert_fits(&render(&status, OutputDevice::PLAIN));
     }
 
     #[test]
@@ -601,7 +601,7 @@ node-1  kubelet                  1.36.1   ready      update to 1.36.2
             ends: Some("2026-12-24T03:10:01.250Z".to_owned()),
             remedy: "`revoada restore node-3` ends the quarantine".to_owned(),
         });
-        let text = render(&status, false);
+        let text = render(&status, OutputDevice::PLAIN);
         let end = "
 
 NODE    SINCE                     PROBLEM
@@ -624,7 +624,7 @@ node-3  2026-12-24T03:00:01.250Z  quarantined (flapping: down 4 times within 10
         }];
         let passing = revoada_store::HealthCheck::warning("content", "2 files lack a copy");
         status.warnings.push(passing);
-        let text = render(&status, false);
+        let text = render(&status, OutputDevice::PLAIN);
         let lines = "no failure\nwarning: the clock of node-2 is 1h behind most others: set it\n\
                      warning: 2 files lack a copy\nNAME";
         assert!(text.contains(lines), "{text}");

@@ -15,7 +15,7 @@ use super::api_token;
 use super::user::{GrantedRoleArguments, describe_roles, with_list_hint};
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
-use crate::output::printable;
+use crate::output::{OutputDevice, printable};
 use crate::output::{TextTable, note};
 
 /// Difference between the clocks of the node and this machine from which `token create` warns.
@@ -131,7 +131,7 @@ pub async fn run(context: &CommandContext, arguments: TokenArguments) -> Command
         }
         TokenCommand::List => {
             let tokens = context.call(async |client| client.tokens().await).await?;
-            context.out.value(&tokens, || table(&tokens, context.out.colour()))?;
+            context.out.value(&tokens, || table(&tokens, context.out.device()))?;
         }
         TokenCommand::Revoke { ids, yes } => revoke(context, ids, yes).await?,
         TokenCommand::Rotate { to, yes, .. } => return api_token::rotate(context, to, yes).await,
@@ -218,7 +218,7 @@ fn time(ms: u64) -> String {
     Timestamp::from_ms(ms).rfc3339_seconds()
 }
 
-fn table(tokens: &ListedTokens, colour: bool) -> String {
+fn table(tokens: &ListedTokens, device: OutputDevice) -> String {
     let mut table = TextTable::new(&["ID", "USER", "STATE", "CREATED", "EXPIRES"]);
     table.row([OPERATOR, OPERATOR, tokens.operator.name(), "-", "never"].map(Into::into));
     for token in &tokens.items {
@@ -230,7 +230,7 @@ fn table(tokens: &ListedTokens, colour: bool) -> String {
             token.expires_ms.map_or("never".to_owned(), time).into(),
         ]);
     }
-    table.render(colour)
+    table.render(device)
 }
 
 #[cfg(test)]
@@ -254,7 +254,7 @@ mod tests {
         let token = json!({"id": "3f9a1c2b7d40", "user": "prometheus",
                            "created_ms": 0, "expires_ms": u64::MAX, "expired": false});
         let tokens = json!({"operator": "valid", "items": [token]});
-        let text = table(&serde_json::from_value(tokens).unwrap(), false);
+        let text = table(&serde_json::from_value(tokens).unwrap(), OutputDevice::PLAIN);
         assert!(text.ends_with("valid  1970-01-01  9999-12-31T23:59:59Z\n"), "{text}");
         assert_fits(&text);
     }

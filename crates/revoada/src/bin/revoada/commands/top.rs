@@ -93,7 +93,7 @@ impl<'a> LiveStatus<'a> {
             return lines.iter().try_for_each(|line| self.context.out.line(line));
         }
         let text = match &status {
-            Ok(status) => status::render(status, self.context.out.colour()),
+            Ok(status) => status::render(status, self.context.out.device().unlimited()),
             Err(error) => error.text(false),
         };
         self.redraw(&format!("{text}{}", self.footer))

@@ -11,7 +11,7 @@ use super::target::NamespaceArguments;
 use crate::confirm::confirm;
 use crate::connect::CommandContext;
 use crate::failure::{CommandExit, CommandOutcome};
-use crate::output::{OutputFormat, note, printable, render_differences};
+use crate::output::{OutputDevice, OutputFormat, note, printable, render_differences};
 
 /// Reverts a resource to its previous version
 #[derive(Debug, Args)]
@@ -57,12 +57,12 @@ pub async fn run(context: &CommandContext, arguments: UndoArguments) -> CommandO
     let planned = context.call(async |client| client.undo(&request).await).await;
     let planned = explain_absence(context, &arguments.kind, namespace, planned).await?;
     if arguments.dry_run {
-        out.value(&planned, || render_plan(&planned, out.colour()))?;
+        out.value(&planned, || render_plan(&planned, out.device()))?;
         return Ok(CommandExit::Done);
     }
     // JSON has the difference too, and with it stderr has nothing but an error in JSON.
     if format == OutputFormat::Table || !arguments.yes && io::stderr().is_terminal() {
-        note(render_plan(&planned, false).trim_end());
+        note(render_plan(&planned, OutputDevice::PLAIN).trim_end());
     }
     if !arguments.yes {
         let cluster = context.find().await?.status.cluster.name;
@@ -82,10 +82,10 @@ pub async fn run(context: &CommandContext, arguments: UndoArguments) -> CommandO
     Ok(CommandExit::Done)
 }
 
-fn render_plan(planned: &UndoneChange, colour: bool) -> String {
+fn render_plan(planned: &UndoneChange, device: OutputDevice) -> String {
     let resource = printable(&planned.resource.to_string());
     let changed = changed_by(planned.changed.as_ref());
     let (undone, restored) = (planned.undone_revision, planned.restored_revision);
-    let differences = render_differences(&planned.differences, colour);
+    let differences = render_differences(&planned.differences, device);
     format!("{resource}, revision {undone}, {changed}\nreverting to revision {restored} changes:\n{differences}")
 }

@@ -19,7 +19,7 @@ use serde_json::json;
 
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
-use crate::output::{TextTable, note, printable};
+use crate::output::{OutputDevice, TextTable, note, printable};
 
 /// Adds, lists and removes users
 #[derive(Debug, Args)]
@@ -104,7 +104,7 @@ pub async fn run(context: &CommandContext, arguments: UserArguments) -> CommandO
         UserCommand::Add { name, keys, roles } => add(context, name, &keys, roles).await?,
         UserCommand::List => {
             let users = context.call(async |client| client.users().await).await?;
-            context.out.value(&users, || table(&users, context.out.colour()))?;
+            context.out.value(&users, || table(&users, context.out.device()))?;
         }
         UserCommand::Remove { name, keys, roles, yes } => remove(context, &name, &keys, roles, yes).await?,
     }
@@ -298,7 +298,7 @@ pub(super) fn describe_roles(roles: &[BoundRole]) -> String {
 }
 
 /// Renders a user in as many rows as it has roles or credentials.
-fn table(users: &ListedUsers, colour: bool) -> String {
+fn table(users: &ListedUsers, device: OutputDevice) -> String {
     let mut table = TextTable::new(&["NAME", "ROLES", "KEYS AND TOKENS"]);
     let own = format!("token {OPERATOR} ({})", users.operator.name());
     table.row([OPERATOR.into(), "admin".into(), own.into()]);
@@ -316,7 +316,7 @@ fn table(users: &ListedUsers, colour: bool) -> String {
             table.row([name.take(), roles.next(), credentials.next()].map(|cell| cell.unwrap_or_default().into()));
         }
     }
-    table.render(colour)
+    table.render(device)
 }
 
 #[cfg(test)]
@@ -356,7 +356,7 @@ mod tests {
             {"name": "alice", "roles": [role("view", ""), role("edit", "prod")], "keys": [key], "tokens": []},
             {"name": "<b>\u{202e}", "roles": [], "keys": [], "tokens": []},
         ]});
-        let text = table(&serde_json::from_value(users).unwrap(), false);
+        let text = table(&serde_json::from_value(users).unwrap(), OutputDevice::PLAIN);
         let expected = r"NAME         ROLES         KEYS AND TOKENS
 operator     admin         token operator (revoked)
 alice        view          SHA256:xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx

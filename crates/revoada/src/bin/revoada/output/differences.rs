@@ -4,10 +4,10 @@ use revoada_core::text::counted;
 use revoada_core::versions::{ContentDifferences, FieldDifference};
 use serde_json::Value;
 
-use super::{TextStyle, paint, printable};
+use super::{OutputDevice, TextStyle, paint, printable};
 
 /// Returns indented lines: `-` before a former value, and `+` before a new one.
-pub fn render_differences(differences: &ContentDifferences, colour: bool) -> String {
+pub fn render_differences(differences: &ContentDifferences, device: OutputDevice) -> String {
     let mut lines = Vec::new();
     for FieldDifference { path, line, from, to } in &differences.fields {
         lines.extend(line.map(|line| (format!("  {path}, from line {line}:"), TextStyle::Plain)));
@@ -37,7 +37,7 @@ pub fn render_differences(differences: &ContentDifferences, colour: bool) -> Str
     }
     let shown = lines
         .iter()
-        .map(|(line, style)| paint(&printable(line), *style, colour));
+        .map(|(line, style)| paint(&printable(line), *style, device));
     shown
         .flat_map(|line| ["  ".to_owned(), line, "\n".to_owned()])
         .collect()
@@ -71,7 +71,9 @@ mod tests {
             "  + note: \\u{1b}[2J\\u{202e}",
         ];
         assert_eq!(
-            render_differences(&differences, false).lines().collect::<Vec<_>>(),
+            render_differences(&differences, OutputDevice::PLAIN)
+                .lines()
+                .collect::<Vec<_>>(),
             expected
         );
     }

@@ -3,11 +3,13 @@
 //! All of stdout passes through [`FormattedOutput`]: it is the one place that knows the format, that writes whole documents,
 //! and that notices a reader who went away. Rejected: `println!`, which panics on a closed pipe and on a full disk.
 
+mod device;
 mod differences;
 mod style;
 mod table;
+mod wrapping;
 
-use std::io::{self, IsTerminal as _, Write as _};
+use std::io::{self, Write as _};
 
 use clap::ValueEnum;
 use revoada_core::error::ErrorKind;
@@ -15,11 +17,13 @@ use revoada_core::resource::{ResourceFormat, render_content};
 use serde::Serialize;
 use serde_json::Value;
 
+pub use device::OutputDevice;
 pub use differences::render_differences;
 pub use style::{TextStyle, paint};
 #[cfg(test)]
 pub use table::tests::assert_fits;
-pub use table::{TableCell, TextTable, indented_paragraph};
+pub use table::{TableCell, TextTable};
+pub use wrapping::{continuation_lines, indented_paragraph};
 
 use crate::failure::CliError;
 pub use crate::printable::printable;
@@ -75,17 +79,15 @@ impl OutputFormat {
 #[derive(Debug, Clone, Copy)]
 pub struct FormattedOutput {
     asked: Option<OutputFormat>,
-    colour: bool,
+    device: OutputDevice,
 }
 
 impl FormattedOutput {
     /// Stdout, with the format that `-o` names.
     pub fn new(asked: Option<OutputFormat>) -> Self {
-        let plain = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
-        let dumb = std::env::var_os("TERM").is_some_and(|term| term == "dumb");
         Self {
             asked,
-            colour: io::stdout().is_terminal() && !plain && !dumb,
+            device: OutputDevice::of_stdout(),
         }
     }
 
@@ -107,9 +109,13 @@ impl FormattedOutput {
         self.asked == Some(OutputFormat::Json)
     }
 
-    /// Returns true if text for people may be coloured.
-    pub const fn colour(&self) -> bool {
-        self.colour
+    /// Returns the colour and width of stdout. A wide table may exceed the terminal.
+    pub fn device(&self) -> OutputDevice {
+        if self.is_wide() {
+            self.device.unlimited()
+        } else {
+            self.device
+        }
     }
 
     /// Writes `text` as it is.

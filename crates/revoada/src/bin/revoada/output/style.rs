@@ -1,5 +1,7 @@
 //! Colour: a few words of a table, on a terminal only.
 
+use super::device::OutputDevice;
+
 /// The emphasis of a word.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TextStyle {
@@ -17,8 +19,8 @@ pub enum TextStyle {
     Dim,
 }
 
-/// `text` in `style`, if `colour` is wanted.
-pub fn paint(text: &str, style: TextStyle, colour: bool) -> String {
+/// `text` in `style`, if the device has colour.
+pub fn paint(text: &str, style: TextStyle, device: OutputDevice) -> String {
     let code = match style {
         TextStyle::Plain => return text.to_owned(),
         TextStyle::Good => 32,
@@ -27,7 +29,7 @@ pub fn paint(text: &str, style: TextStyle, colour: bool) -> String {
         TextStyle::Bold => 1,
         TextStyle::Dim => 2,
     };
-    if colour {
+    if device.has_colour {
         format!("\x1b[{code}m{text}\x1b[0m")
     } else {
         text.to_owned()

@@ -19,7 +19,7 @@ use serde::Serialize;
 
 use crate::connect::{CommandContext, RespondingNode};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
-use crate::output::{TextStyle, note, paint};
+use crate::output::{OutputDevice, TextStyle, note, paint};
 
 /// The file of an export with the head of each valid log, by the name of its file.
 const HEADS_FILE: &str = "heads.json";
@@ -119,14 +119,14 @@ impl AuditReport {
         self
     }
 
-    fn render(&self, colour: bool) -> String {
-        let invalid = paint("NOT VALID", TextStyle::Bad, colour);
+    fn render(&self, device: OutputDevice) -> String {
+        let invalid = paint("NOT VALID", TextStyle::Bad, device);
         let mut text = String::new();
         for log in &self.logs {
             let (path, lines) = (log.path.escape_debug(), counted(log.lines, "line", "lines"));
             text += &match (&log.problem, log.head) {
                 (None, Some(head)) => {
-                    let valid = paint("valid", TextStyle::Good, colour);
+                    let valid = paint("valid", TextStyle::Good, device);
                     let torn = if log.torn_bytes > 0 {
                         " and an unfinished one"
                     } else {
@@ -150,7 +150,7 @@ impl AuditReport {
     }
 
     fn print(&self, context: &CommandContext) -> CommandOutcome {
-        context.out.value(self, || self.render(context.out.colour()))?;
+        context.out.value(self, || self.render(context.out.device()))?;
         Ok(match self.valid && !self.missing_nodes.is_empty() {
             true => CommandExit::Unavailable,
             false => CommandExit::of_answer(self.valid),
@@ -281,7 +281,7 @@ mod tests {
         assert_eq!((report.valid, report.logs[0].lines), (true, 3));
         let head = report.logs[0].head.unwrap();
         report.logs[0].path = "logs/node-1.full.log".to_owned();
-        assert_fits(&report.render(false));
+        assert_fits(&report.render(OutputDevice::PLAIN));
 
         let text = fs::read_to_string(&path).unwrap();
         let [a, b, c] = text.split_inclusive('\n').collect::<Vec<_>>()[..] else {

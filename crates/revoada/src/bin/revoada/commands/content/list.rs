@@ -22,7 +22,7 @@ pub async fn run(context: &CommandContext) -> Result<(), CliError> {
             (!files.is_empty()).then(|| file_table(&files, is_wide)),
             (!images.is_empty()).then(|| image_table(&images, is_wide)),
         ];
-        let tables = tables.iter().flatten().map(|table| table.render(context.out.colour()));
+        let tables = tables.iter().flatten().map(|table| table.render(context.out.device()));
         tables.collect::<Vec<_>>().join("\n")
     })
 }
@@ -71,7 +71,7 @@ fn image_table(images: &[TaggedImage], is_wide: bool) -> TextTable {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::output::assert_fits;
+    use crate::output::{OutputDevice, assert_fits};
 
     #[test]
     fn a_file_with_several_long_names_fits_a_terminal() {
@@ -84,7 +84,7 @@ mod tests {
             copies: 2,
             added: "2026-12-29T15:10:24Z".to_owned(),
         };
-        let text = file_table(&[file], false).render(false);
+        let text = file_table(&[file], false).render(OutputDevice::PLAIN);
         let expected = "\
 ADDRESS       NAME                     SIZE       PINNED  COPIES  ADDED
 aaaaaaaaaaaa  ubuntu-24.04-server.iso  123.4 MiB  yes     2       2026-12-29

@@ -29,7 +29,7 @@ use crate::local::folder::LocalClusterFolder;
 use crate::local::process::LocalNodeProcess;
 use crate::local::record::LocalClusterRecord;
 use crate::local::start;
-use crate::output::note;
+use crate::output::{OutputDevice, note};
 use report::{DrillReport, DrillRound};
 use writers::{DrillWriters, KIND, NAMESPACE};
 
@@ -402,7 +402,10 @@ impl RunningDrill<'_> {
         }
         let mut error = self.missed(&format!("the cluster lacked {missing}"), began);
         if let Some(status) = last {
-            error.failure.causes.push(super::status::render(&status, false));
+            error
+                .failure
+                .causes
+                .push(super::status::render(&status, OutputDevice::PLAIN));
         }
         Err(error)
     }

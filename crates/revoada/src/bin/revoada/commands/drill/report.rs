@@ -6,7 +6,7 @@ use std::time::Duration;
 use revoada_core::text::counted;
 use serde::Serialize;
 
-use crate::output::TextTable;
+use crate::output::{OutputDevice, TextTable};
 
 /// `drill -o json`.
 #[derive(Debug, Serialize)]
@@ -124,7 +124,7 @@ impl DrillReport {
             counted(self.writes_acknowledged as u64, "write", "writes"),
             self.writes_lost,
             counted(self.promotions as u64, "promotion", "promotions"),
-            table.render(false)
+            table.render(OutputDevice::PLAIN)
         )
     }
 }

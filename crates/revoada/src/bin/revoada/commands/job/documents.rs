@@ -41,7 +41,7 @@ pub async fn print(context: &CommandContext, named: &NamedJob, job: &Value) -> R
         (OutputFormat::Table, _) => {
             let mut stub = job.clone();
             stub["JobSummary"] = named.part(context, "summary").await?;
-            out.text(&table(&json!([stub])).render(out.colour()))
+            out.text(&table(&json!([stub])).render(out.device()))
         }
         _ => Err(out.unsupported(format)),
     }

@@ -183,7 +183,7 @@ async fn list(context: &CommandContext, namespaces: &NamespaceFilterArguments) -
             let listed = json!({"revision": stubs.index, "items": all.iter().map(item).collect::<Vec<_>>()});
             context
                 .out
-                .value(&listed, || documents::table(&stubs.body).render(context.out.colour()))?;
+                .value(&listed, || documents::table(&stubs.body).render(context.out.device()))?;
         }
     }
     Ok(CommandExit::Done)

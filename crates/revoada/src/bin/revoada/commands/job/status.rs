@@ -11,7 +11,7 @@ use super::api::{self, NamedJob, if_found, short_id};
 use super::{documents, placement};
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
-use crate::output::{TableCell, TextStyle, TextTable, note, printable};
+use crate::output::{OutputDevice, TableCell, TextStyle, TextTable, note, printable};
 
 /// The most allocations whose ports are read one by one.
 const PORTS_READ_MAX: usize = 100;
@@ -56,7 +56,7 @@ pub async fn run(context: &CommandContext, named: &NamedJob) -> CommandOutcome {
     let state = documents::status_of(&job);
     context
         .out
-        .value(&status, || render(&status, &state, &failed, context.out.colour()))?;
+        .value(&status, || render(&status, &state, &failed, context.out.device()))?;
     if documents::has_launches(&job) && !context.out.is_json() {
         note(documents::LAUNCHES);
     }
@@ -119,7 +119,7 @@ fn failed_placements(evaluations: &Value, summary: &Value) -> Value {
         .collect()
 }
 
-fn render(status: &Value, state: &str, failed: &Value, colour: bool) -> String {
+fn render(status: &Value, state: &str, failed: &Value, device: OutputDevice) -> String {
     let line = |text: String| printable(&text) + "\n";
     let [name, namespace, kind] = ["name", "namespace", "type"].map(|field| text(&status[field]));
     let mut head = line(format!(
@@ -143,12 +143,12 @@ fn render(status: &Value, state: &str, failed: &Value, colour: bool) -> String {
         head += WITHOUT_WATCHDOG;
     }
     let waiting = fields(&status["waiting"]).map(|(group, why)| line(format!("group {group}: {}", text(why))));
-    let mut parts = vec![head, groups_table(status).render(colour)];
+    let mut parts = vec![head, groups_table(status).render(device)];
     if !items(&status["allocations"]).is_empty() {
-        parts.push(allocations_table(status).render(colour));
+        parts.push(allocations_table(status).render(device));
     }
     parts.extend([placement::explain(&beyond_waiting(failed, status)), waiting.collect()]);
-    let mut failing = failing_tasks(status, colour);
+    let mut failing = failing_tasks(status, device);
     if !failing.is_empty() {
         let more = failing.len().saturating_sub(TASKS_SHOWN_MAX);
         failing.truncate(TASKS_SHOWN_MAX);
@@ -234,7 +234,7 @@ fn allocations_table(status: &Value) -> TextTable {
 }
 
 /// Returns the newest events of each task that has failed, was restarted, is unhealthy or has not started.
-fn failing_tasks(status: &Value, colour: bool) -> Vec<String> {
+fn failing_tasks(status: &Value, device: OutputDevice) -> Vec<String> {
     let mut parts = Vec::new();
     for one in items(&status["allocations"]) {
         let is_failing = |task: &&Value| {
@@ -248,7 +248,7 @@ fn failing_tasks(status: &Value, colour: bool) -> Vec<String> {
             }
             let [task, name, node] = [&task["name"], &one["name"], &one["node"]].map(text);
             let heading = printable(&format!("task {task} of {name} on {node}:"));
-            parts.push(format!("{heading}\n{}", table.render(colour)));
+            parts.push(format!("{heading}\n{}", table.render(device)));
         }
     }
     parts
@@ -276,7 +276,7 @@ mod tests {
             "groups": [group(&json!({"Name": "storefront", "Count": 1}), &Value::Null, &Value::Null)],
             "allocations": [allocation(&stub, &[port.clone(), port])],
         });
-        let text = render(&status, "pending", &Value::Null, false);
+        let text = render(&status, "pending", &Value::Null, OutputDevice::PLAIN);
         assert_fits(&text);
         assert!(
             text.contains("192.168.100.200:28080->8080") && text.contains("group db: its node is down"),

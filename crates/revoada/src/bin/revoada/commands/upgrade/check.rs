@@ -16,6 +16,7 @@ use super::super::health::table;
 use super::VERSION;
 use crate::connect::{CommandContext, FoundLocalCluster, RespondingNode};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
+use crate::output::OutputDevice;
 
 /// The name of the health check of nodes that make backups.
 const BACKUP: &str = "backup";
@@ -50,8 +51,8 @@ pub async fn run(context: &CommandContext) -> CommandOutcome {
         checks.push(configuration(&files));
     }
     let readiness = UpgradeReadiness::of(&status, checks, &files);
-    let colour = context.out.colour();
-    context.out.value(&readiness, || readiness.render(colour))?;
+    let device = context.out.device();
+    context.out.value(&readiness, || readiness.render(device))?;
     Ok(CommandExit::of_answer(readiness.ready))
 }
 
@@ -66,8 +67,8 @@ fn check_untrusted(context: &CommandContext) -> CommandOutcome {
         warnings: vec!["this node is untrusted, so only its configuration was checked".to_owned()],
         verdict: String::new(),
     };
-    let colour = context.out.colour();
-    context.out.value(&readiness, || readiness.render(colour))?;
+    let device = context.out.device();
+    context.out.value(&readiness, || readiness.render(device))?;
     Ok(CommandExit::of_answer(readiness.ready))
 }
 
@@ -104,8 +105,8 @@ impl UpgradeReadiness {
         }
     }
 
-    fn render(&self, colour: bool) -> String {
-        let mut text = table(&self.checks, colour);
+    fn render(&self, device: OutputDevice) -> String {
+        let mut text = table(&self.checks, device);
         for warning in &self.warnings {
             text.push_str(&format!("warning: {warning}\n"));
         }
@@ -217,7 +218,7 @@ mod tests {
         status.cluster.redundancy.voters_declared = 1;
         let files = vec![("node-1".to_owned(), None)];
         let checks = vec![configuration(&files)];
-        let text = UpgradeReadiness::of(&status, checks.clone(), &files).render(false);
+        let text = UpgradeReadiness::of(&status, checks.clone(), &files).render(OutputDevice::PLAIN);
         for part in [
             "the configuration of node-1",
             "clients wait",
@@ -231,7 +232,7 @@ mod tests {
             .nodes
             .iter_mut()
             .for_each(|node| VERSION.clone_into(&mut node.version));
-        let text = UpgradeReadiness::of(&status, checks, &files).render(false);
+        let text = UpgradeReadiness::of(&status, checks, &files).render(OutputDevice::PLAIN);
         assert!(
             text.ends_with(&format!("every node already runs {VERSION}\n")),
             "{text}"

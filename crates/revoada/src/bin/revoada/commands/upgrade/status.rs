@@ -12,7 +12,7 @@ use super::super::status::upgrade_text;
 use super::{VERSION, progress, rollout};
 use crate::connect::{CommandContext, RespondingNode};
 use crate::failure::{CommandExit, CommandOutcome};
-use crate::output::{TableCell, TextStyle, TextTable};
+use crate::output::{OutputDevice, TableCell, TextStyle, TextTable};
 
 /// `upgrade status -o json`.
 #[derive(Debug, Serialize)]
@@ -49,10 +49,10 @@ pub async fn run(context: &CommandContext) -> CommandOutcome {
         rollout: rollout::last(&client, &status).await.unwrap_or_default(),
         ..UpgradeProgress::of(&status)
     };
-    let colour = context.out.colour();
+    let device = context.out.device();
     context
         .out
-        .value(&progress, || progress.render(colour) + &upgrade_text(&status, colour))?;
+        .value(&progress, || progress.render(device) + &upgrade_text(&status, device))?;
     Ok(CommandExit::Done)
 }
 
@@ -113,9 +113,9 @@ impl<'a> UpgradeProgress<'a> {
     }
 
     /// A rollout that has ended comes after the versions, which an operator may have changed by hand since.
-    fn render(&self, colour: bool) -> String {
+    fn render(&self, device: OutputDevice) -> String {
         let Some(rollout) = &self.rollout else {
-            return self.render_versions(colour);
+            return self.render_versions(device);
         };
         let is_followed = |node: &NodeVersion<'_>| {
             let mut upgraded = rollout.nodes.iter().filter(|one| one.state.has_switched());
@@ -123,16 +123,16 @@ impl<'a> UpgradeProgress<'a> {
         };
         let is_in_force = rollout.phase == RolloutPhase::Done && self.nodes.iter().any(is_followed);
         match !rollout.phase.has_ended() || is_in_force {
-            true => self.render_rollout(rollout, colour) + &progress::summary(rollout),
+            true => self.render_rollout(rollout, device) + &progress::summary(rollout),
             false => format!(
                 "{}last rollout: {}",
-                self.render_versions(colour),
+                self.render_versions(device),
                 progress::summary(rollout)
             ),
         }
     }
 
-    fn render_rollout(&self, rollout: &RolloutStatus, colour: bool) -> String {
+    fn render_rollout(&self, rollout: &RolloutStatus, device: OutputDevice) -> String {
         let mut table = TextTable::new(&["NODE", "VERSION", "STATE"]);
         for node in &rollout.nodes {
             let trusted = self.nodes.iter().find(|one| one.name == node.name);
@@ -149,10 +149,10 @@ impl<'a> UpgradeProgress<'a> {
                 state.as_str().into(),
             ]);
         }
-        table.render(colour)
+        table.render(device)
     }
 
-    fn render_versions(&self, colour: bool) -> String {
+    fn render_versions(&self, device: OutputDevice) -> String {
         let mut table = TextTable::new(&["NODE", "VERSION", "STATE"]);
         for node in self.nodes.iter().chain(&self.untrusted) {
             let (state, style) = match node.upgraded {
@@ -193,7 +193,7 @@ impl<'a> UpgradeProgress<'a> {
                 self.newest
             ),
         };
-        table.render(colour) + &sum
+        table.render(device) + &sum
     }
 }
 
@@ -213,12 +213,12 @@ mod tests {
             order.push(next);
         }
         assert_eq!(order, ["node-3", "node-1", "node-2"]);
-        let text = UpgradeProgress::of(&seen).render(false);
+        let text = UpgradeProgress::of(&seen).render(OutputDevice::PLAIN);
         assert!(text.ends_with(&format!("every node runs {VERSION}\n")), "{text}");
 
         seen.cluster.feature_level = Some(FeatureLevel::NEWEST.number());
         seen.nodes[1].version.clear();
-        let text = UpgradeProgress::of(&seen).render(false);
+        let text = UpgradeProgress::of(&seen).render(OutputDevice::PLAIN);
         assert!(text.contains("unknown, down") && !text.contains("install"), "{text}");
     }
 
@@ -229,7 +229,7 @@ mod tests {
             .iter_mut()
             .for_each(|node| VERSION.clone_into(&mut node.version));
         seen.untrusted = vec![untrusted("u-1", "0.1.0"), untrusted("u-2", "99.0.0")];
-        let text = UpgradeProgress::of(&seen).render(false);
+        let text = UpgradeProgress::of(&seen).render(OutputDevice::PLAIN);
         assert!(text.contains("\nu-1     0.1.0    waiting\n"), "{text}");
         assert!(
             text.ends_with(&format!("runs {VERSION};\ninstall it on 1 untrusted node, too\n")),
@@ -247,6 +247,6 @@ mod tests {
         let seen = example();
         let progress = UpgradeProgress::of(&seen);
         assert!(progress.next.is_some());
-        assert_fits(&progress.render(false));
+        assert_fits(&progress.render(OutputDevice::PLAIN));
     }
 }
