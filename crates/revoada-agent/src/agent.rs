@@ -15,6 +15,7 @@ use revoada_core::fencing::{BootTime, FenceTiming};
 use revoada_core::jobs::{
     Allocation, AllocationState, ClientStatus, DesiredStatus, JobVersion, NodeAssignment, NodeFingerprint, WorkId,
 };
+use revoada_core::sorting::CollectMap as _;
 use revoada_net::backoff::Backoff;
 use revoada_net::byte_stream::ByteStream;
 use revoada_net::task;
@@ -175,7 +176,7 @@ impl NodeAgent {
             return;
         }
         let assignment = Arc::new(assignment);
-        let assigned: BTreeMap<WorkId, _> = assignment.allocations.iter().map(|each| (each.id, each)).collect();
+        let assigned: BTreeMap<WorkId, _> = assignment.allocations.iter().map(|each| (each.id, each)).collect_map();
         for runner in self.shared.all_runners() {
             runner.note_purge(assigned.get(&runner.id).copied(), &assignment);
         }
@@ -200,7 +201,7 @@ impl NodeAgent {
         let runners: Vec<WorkId> = self.shared.runners.lock().keys().copied().collect();
         self.shared.states.send_if_modified(|states| {
             let others = states.extract_if(.., |id, _| runners.binary_search(id).is_err());
-            let is_changed = others.collect::<BTreeMap<_, _>>() != absent;
+            let is_changed = others.collect_map() != absent;
             states.append(&mut absent);
             is_changed
         });
@@ -274,7 +275,7 @@ impl NodeAgent {
             return;
         }
         let deadlines = LeaseDeadlines::of(lease.sent, &lease.timing);
-        *self.private.leased.lock() = lease.allocations.iter().map(|id| (*id, deadlines)).collect();
+        *self.private.leased.lock() = lease.allocations.iter().map(|id| (*id, deadlines)).collect_map();
         for runner in lease.allocations.iter().filter_map(|id| self.shared.runner(*id)) {
             runner.renew(deadlines);
         }

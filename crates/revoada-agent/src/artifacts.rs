@@ -17,6 +17,7 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
 
 use revoada_core::jobs::{StringMap, TaskArtifact};
+use revoada_core::sorting::CollectMap as _;
 use revoada_net::task::spawn_blocking;
 use tokio_util::sync::CancellationToken;
 
@@ -165,7 +166,7 @@ async fn fetch(task: &TaskContext, artifact: &TaskArtifact) -> Result<(), Artifa
     let interpolated = |map: &StringMap| -> StringMap {
         map.iter()
             .map(|(name, value)| (name.clone(), task.interpolate(value)))
-            .collect()
+            .collect_map()
     };
     let source = ArtifactSource::parse(
         &task.interpolate(&artifact.getter_source),

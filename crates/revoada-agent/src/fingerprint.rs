@@ -7,6 +7,7 @@ use std::fs;
 use std::path::Path;
 
 use revoada_core::jobs::{DriverHealth, NodeFingerprint, StringMap};
+use revoada_core::sorting::CollectMap as _;
 
 use crate::settings::AgentSettings;
 
@@ -110,7 +111,7 @@ pub(crate) fn of_machine(settings: &AgentSettings) -> NodeFingerprint {
         cores,
         memory_mb,
         disk_mb: disk_bytes >> 20,
-        attributes: known.map(|(name, value)| (name.to_owned(), value)).collect(),
+        attributes: known.map(|(name, value)| (name.to_owned(), value)).collect_map(),
         meta: settings.meta.clone(),
         drivers: Default::default(),
         volumes: settings.volumes.clone(),
@@ -139,5 +140,5 @@ pub(crate) fn node_values(settings: &AgentSettings, attributes: &StringMap) -> S
     own.chain(attributes)
         .chain(meta)
         .map(|(name, value)| (name, value.clone()))
-        .collect()
+        .collect_map()
 }

@@ -25,6 +25,7 @@ use futures::StreamExt as _;
 use parking_lot::Mutex;
 use revoada_attest::NodeId;
 use revoada_core::error::{ErrorChain, ErrorKind};
+use revoada_core::sorting::SharedSort as _;
 use revoada_mesh::transport::FramedStream;
 use revoada_net::task;
 use tokio::time::Instant;
@@ -190,7 +191,7 @@ impl BlobExchange {
         let me = self.0.peers.me();
         let mut members = self.0.peers.members();
         members.retain(|node| self.is_other_living(node) && !holders.contains(node));
-        members.sort_unstable_by_key(|node| (*node < me, *node));
+        members.order_by_key(|node| (*node < me, *node));
         let holders = holders.iter().copied().filter(|holder| *holder != me);
         holders.chain(members).collect()
     }

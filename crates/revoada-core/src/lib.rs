@@ -32,6 +32,7 @@ pub mod resource;
 pub mod roles;
 pub mod roster;
 pub mod snapshot;
+pub mod sorting;
 pub mod systemd_syntax;
 #[cfg(test)]
 mod testing;

@@ -21,6 +21,7 @@ use revoada_core::limits;
 use revoada_core::machine::ClusterCommand;
 use revoada_core::payloads::{KUBE_APISERVER, ProgramState};
 use revoada_core::roles::NodeRecord;
+use revoada_core::sorting::CollectMap as _;
 use revoada_core::timestamp::{Timestamp, milliseconds};
 use revoada_mesh::consensus::{Consensus, LinearizableReadError, ProposeError};
 use revoada_mesh::runtime::Runtime;
@@ -265,11 +266,13 @@ fn update_for<R: Runtime>(
             let address: SocketAddr = record.location.address.parse().ok()?;
             Some((record.id, address.ip()))
         };
-        state.roles().members().filter_map(address).collect()
+        state.roles().members().filter_map(address).collect_map()
     });
     let numbers = consensus.read(|state| {
         let members = state.roles().members();
-        members.filter_map(|record| Some((record.id, record.number?))).collect()
+        members
+            .filter_map(|record| Some((record.id, record.number?)))
+            .collect_map()
     });
     KubernetesNodeUpdate {
         admission,
@@ -518,9 +521,7 @@ async fn keep_version(host: &KubernetesHost) -> Result<(), KeepError> {
 async fn keep_admissions(host: &KubernetesHost) -> Result<(), KeepError> {
     let members = host.consensus.read(|state| {
         let members = state.roles().members();
-        members
-            .map(|record| (record.id, record.name.clone()))
-            .collect::<BTreeMap<_, _>>()
+        members.map(|record| (record.id, record.name.clone())).collect_map()
     });
     let now_ms = (host.clock_ms)();
     let by_changed_ms = match stored_keys(&host.consensus) {

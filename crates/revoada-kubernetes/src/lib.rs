@@ -73,6 +73,7 @@ use revoada_core::payloads::{
     RoleKnowledge,
 };
 use revoada_core::roles::{MemberLiveness, Roles};
+use revoada_core::sorting::CollectMap as _;
 use revoada_mesh::consensus::Consensus;
 use revoada_mesh::keyspace::WallClock;
 use revoada_mesh::membership::GossipView;
@@ -530,7 +531,7 @@ impl KubernetesHost {
             let wanted = peer.facts.programs.iter().filter(|seen| seen.is_wanted());
             (*id, wanted.cloned().collect())
         });
-        reported.collect()
+        reported.collect_map()
     }
 
     /// Returns the state of the control-plane components on this node, in their start order.

@@ -24,6 +24,7 @@ use revoada_core::policy::{
     ReplicationStatus, RoleIntent, RolePlan, admissible, plan, recorded_drain,
 };
 use revoada_core::roles::{MemberLiveness, NodeLocation, RoleNote};
+use revoada_core::sorting::CollectMap as _;
 use revoada_core::timestamp::milliseconds;
 use revoada_mesh::addresses::OwnAddress;
 use revoada_mesh::consensus::{Consensus, ExpiredLeases, ProposeError, RaftView};
@@ -306,7 +307,7 @@ impl<R: Runtime> Driver<R> {
                 };
                 (*id, seen)
             })
-            .collect();
+            .collect_map();
         let mut seen = self.seen.clone();
         if let Some(location) = &mut seen.location {
             location.address = self.address.get().to_string();
@@ -348,7 +349,7 @@ impl<R: Runtime> Driver<R> {
                     },
                 )
             })
-            .collect();
+            .collect_map();
         let initial_members = self.cluster_file.initial_members().iter().map(|(id, initial_member)| {
             let location = NodeLocation {
                 address: String::new(),
@@ -372,7 +373,7 @@ impl<R: Runtime> Driver<R> {
             voters: raft.voters.clone(),
             learners: raft.learners.clone(),
             membership_change_in_flight: raft.changing,
-            founders: initial_members.collect(),
+            founders: initial_members.collect_map(),
         }
     }
 

@@ -18,6 +18,7 @@ use revoada_core::name_order::NaturalName;
 use revoada_core::payloads::ProgramState;
 use revoada_core::policy::PolicyObservations;
 use revoada_core::roles::MemberLiveness;
+use revoada_core::sorting::SharedSort as _;
 use revoada_mesh::membership::GossipPeer;
 use revoada_mesh::runtime::{Instant as _, InstantOf, Runtime, elapsed};
 
@@ -121,7 +122,7 @@ impl<R: Runtime> Driver<R> {
                 name: record.name.clone(),
             })
             .collect();
-        members.sort_by(|a, b| {
+        members.order_by(|a, b| {
             let rank = |node: &NodeId| (*node == self.me, observed.voters.contains(node));
             rank(&a.id)
                 .cmp(&rank(&b.id))

@@ -10,6 +10,7 @@ use revoada_core::jobs::limits::TASK_EVENTS_KEPT;
 use revoada_core::jobs::{
     AllocationHealth, AllocationState, ClientStatus, StringMap, TaskEvent, TaskPhase, TaskSpec, TaskState,
 };
+use revoada_core::sorting::CollectMap as _;
 use serde::{Deserialize, Serialize};
 
 use super::events::{self, event};
@@ -386,7 +387,7 @@ impl AllocationBoard {
             tasks: self
                 .tasks()
                 .map(|task| (task.spec.name.clone(), task.stored.state.clone()))
-                .collect(),
+                .collect_map(),
             health: self.progress.health.clone(),
             services: services.cloned().collect(),
             ready: is_serving && self.checks_pass() && main.all(|task| stays(&task.spec.name)),

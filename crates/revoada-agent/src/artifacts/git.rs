@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use revoada_core::jobs::StringMap;
+use revoada_core::sorting::CollectMap as _;
 use revoada_net::task;
 
 use super::ArtifactError;
@@ -109,7 +110,7 @@ async fn environment(
     let mut env: StringMap = fixed
         .iter()
         .map(|(name, value)| ((*name).into(), (*value).into()))
-        .collect();
+        .collect_map();
     env.extend(std::env::var("PATH").map(|path| ("PATH".into(), path)));
     env.insert("GIT_CONFIG_COUNT".into(), settings.len().to_string());
     for (position, (key, value)) in settings.into_iter().enumerate() {

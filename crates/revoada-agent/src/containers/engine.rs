@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use revoada_core::jobs::StringMap;
+use revoada_core::sorting::CollectMap as _;
 use revoada_core::text::is_hidden;
 use revoada_net::durable_file::{self, FileReaders};
 use revoada_net::search_path::find_program;
@@ -55,7 +56,7 @@ pub(super) fn inherited_environment() -> StringMap {
     std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
         .filter(|(name, _)| is_inherited(name))
-        .collect()
+        .collect_map()
 }
 
 /// An engine that has answered.

@@ -13,6 +13,7 @@ use axum::body::Body;
 use base64::Engine as _;
 use bytes::Bytes;
 use hyper::StatusCode;
+use revoada_core::sorting::SharedSort as _;
 use revoada_net::task;
 use rustix::fs::FileType;
 use serde_json::json;
@@ -158,7 +159,7 @@ impl FileTail {
                 size: stat.st_size.unsigned_abs(),
             }));
         }
-        logs.sort_by_key(|log| log.number);
+        logs.order_by_key(|log| log.number);
         Ok(logs)
     }
 

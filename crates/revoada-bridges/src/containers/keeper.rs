@@ -12,6 +12,7 @@ use std::sync::atomic::Ordering;
 use parking_lot::Mutex;
 use revoada_core::error::ErrorChain;
 use revoada_core::resource::{Resource, ResourceRef};
+use revoada_core::sorting::CollectMap as _;
 use revoada_net::backoff::Backoff;
 use revoada_net::task;
 use revoada_store::{ObservedResource, StoreError};
@@ -276,8 +277,8 @@ impl PodKeeper {
         let status = self.status(&sight.units, &found, &said, None);
         let names = || self.plan.units.iter().map(|unit| unit.name.clone());
         self.known = LastObservation {
-            states: names().zip(sight.units.iter().cloned()).collect(),
-            said: names().zip(said).collect(),
+            states: names().zip(sight.units.iter().cloned()).collect_map(),
+            said: names().zip(said).collect_map(),
             found,
         };
         self.sight = Some(ObservedUnits {

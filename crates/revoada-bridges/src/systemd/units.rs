@@ -11,6 +11,7 @@ use std::io::ErrorKind::{PermissionDenied, QuotaExceeded, ReadOnlyFilesystem, St
 use std::path::{Path, PathBuf};
 
 use revoada_core::error::ErrorChain;
+use revoada_core::sorting::SharedSort as _;
 use revoada_store::{Denied, StoreError};
 
 use super::edits::UnitFileEdit;
@@ -153,7 +154,7 @@ impl UnitFolder {
     pub fn ours(&self) -> Result<Vec<UnitFile>, UnitFileError> {
         let mut ours = Vec::new();
         self.collect("", &mut ours)?;
-        ours.sort_unstable_by(|a: &UnitFile, b| a.name.cmp(&b.name));
+        ours.order_by(|a: &UnitFile, b| a.name.cmp(&b.name));
         Ok(ours)
     }
 

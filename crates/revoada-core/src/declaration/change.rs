@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::ClusterDeclaration;
+use crate::sorting::SharedSort as _;
 
 /// A change of the declaration, as the log holds it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -167,7 +168,7 @@ pub fn differences(from: &ClusterDeclaration, to: &ClusterDeclaration) -> Vec<De
         to: None,
     });
     changed.extend(gone);
-    changed.sort_by(|a, b| a.path.cmp(&b.path));
+    changed.order_by(|a, b| a.path.cmp(&b.path));
     changed
 }
 

@@ -59,6 +59,7 @@ pub(crate) use validation::is_name;
 #[deprecated(since = "0.7.0", note = "use `InvalidDeclaration`")]
 pub type ClusterCoherenceError = InvalidDeclaration;
 
+use crate::sorting::SharedSort as _;
 use crate::topology::TopologyStrategy;
 use file::DeclarationFile;
 use reader::DeclarationReader;
@@ -233,7 +234,7 @@ fn judge_tree(
 fn put_in_order(findings: &mut [DeclarationFinding], tree: &DocumentTree) {
     let mut places = BTreeMap::new();
     number_places(tree, String::new(), &mut places);
-    findings.sort_by_key(|finding| (place(&finding.path, &places), finding.code));
+    findings.order_by_key(|finding| (place(&finding.path, &places), finding.code));
 }
 
 fn number_places(tree: &DocumentTree, path: String, places: &mut BTreeMap<String, usize>) {

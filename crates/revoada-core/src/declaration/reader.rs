@@ -9,6 +9,7 @@ use super::duration::{self, InvalidDuration};
 use super::finding::{DeclarationFinding, FindingCode};
 use super::spelling::nearest;
 use super::tree::{DocumentTree, quoted};
+use crate::sorting::CollectMap as _;
 
 /// The findings so far, and the paths whose values are only placeholders in the draft.
 #[derive(Debug, Default)]
@@ -287,7 +288,7 @@ impl DeclarationReader {
                 };
                 Some((flag.clone(), text))
             });
-            flags.insert(program.clone(), values.collect());
+            flags.insert(program.clone(), values.collect_map());
         }
         flags
     }

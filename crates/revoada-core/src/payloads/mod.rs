@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use crate::declaration::FaceKind;
 use crate::limits;
 use crate::roles::{NodeRecord, Roles};
+use crate::sorting::CollectMap as _;
 
 #[cfg(test)]
 mod tests;
@@ -229,7 +230,7 @@ pub fn wanted(
     sight: &ComponentObservations<'_>,
 ) -> BTreeMap<&'static str, ComponentAction> {
     let of_payload = |payload: &ControlPlaneComponent| (payload.program, sight.wanted(payload, payloads));
-    payloads.iter().map(of_payload).collect()
+    payloads.iter().map(of_payload).collect_map()
 }
 
 impl ComponentObservations<'_> {

@@ -14,6 +14,7 @@ use revoada_core::jobs::{
     Allocation, DesiredStatus, JobNamespace, JobRecord, JobRegistration, JobStatus, JobVariable, META_GROUP_NAMES,
     NamespacedName, NodeFingerprint, WorkCommand, WorkId, WorkNode, WorkNodeStatus, WorkRefused, WorkState,
 };
+use revoada_core::sorting::CollectMap as _;
 use revoada_core::timestamp::milliseconds;
 use revoada_net::http_body::read_within;
 use revoada_nomad::{JobsCluster as _, WorkFailure, reader_with_host_options};
@@ -172,7 +173,7 @@ impl TermState {
             let mut states = states
                 .into_iter()
                 .map(|(id, state)| (id, Arc::unwrap_or_clone(state)))
-                .collect();
+                .collect_map();
             if !is_trusted {
                 reports::bound_states(&self.committed(), node, &mut states);
             }

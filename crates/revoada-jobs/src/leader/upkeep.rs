@@ -10,6 +10,7 @@ use revoada_core::jobs::{
     ClientStatus, JobRecord, JobResource, NamespacedName, WorkCommand, WorkId, WorkNode, WorkNodeStatus, WorkState,
 };
 use revoada_core::resource::{ResourceRef, key};
+use revoada_core::sorting::CollectMap as _;
 use tokio::time::Instant;
 
 use super::agents::secrets_of;
@@ -201,7 +202,7 @@ impl LeaderUpkeep {
             .nodes()
             .into_iter()
             .map(|key| (WorkId::of_bytes(key.as_bytes()), key));
-        let keys: BTreeMap<_, _> = keys.collect();
+        let keys: BTreeMap<_, _> = keys.collect_map();
         for node in state.all::<WorkNode>() {
             // An initial member sends heartbeats before the log lists it.
             let key = keys.get(&node.id).copied().or_else(|| self.term.key_of(node.id));

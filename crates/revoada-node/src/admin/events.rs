@@ -9,6 +9,7 @@ use revoada_core::keyspace::space;
 use revoada_core::limits;
 use revoada_core::machine::ReplicatedState;
 use revoada_core::roles::MemberLiveness;
+use revoada_core::sorting::{CollectMap as _, SharedSort as _};
 use revoada_core::timestamp::{Timestamp, milliseconds};
 use revoada_core::untrusted::{TrustState, UntrustedRecord};
 use revoada_mesh::runtime::{Runtime, elapsed};
@@ -123,7 +124,7 @@ fn out_of_service(state: &ReplicatedState) -> BTreeMap<NodeId, OutOfServiceNode>
                 },
             ))
         });
-    out.collect()
+    out.collect_map()
 }
 
 /// Joins lists of events in order of time, and keeps the newest. Of an event that is in several lists, the first one
@@ -134,7 +135,7 @@ fn merged(lists: [Vec<ClusterEvent>; 2]) -> Vec<ClusterEvent> {
         by_id.entry(event.id.clone()).or_insert(event);
     }
     let mut events: Vec<ClusterEvent> = by_id.into_values().collect();
-    events.sort_by(|a, b| (&a.time, &a.id).cmp(&(&b.time, &b.id)));
+    events.order_by(|a, b| (&a.time, &a.id).cmp(&(&b.time, &b.id)));
     events.drain(..events.len().saturating_sub(limits::EVENTS_MAX));
     events
 }

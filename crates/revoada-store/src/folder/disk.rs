@@ -7,6 +7,7 @@ use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, OwnedFd};
 
+use revoada_core::sorting::SharedSort as _;
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags};
 use rustix::io::Errno;
 
@@ -98,7 +99,7 @@ impl FolderHandle {
             };
             names.push(FolderEntry { name, file_type });
         }
-        names.sort_by(|one, other| one.name.cmp(&other.name));
+        names.order_by(|one, other| one.name.cmp(&other.name));
         Ok(names)
     }
 

@@ -23,6 +23,7 @@ use revoada_core::keyspace::{
     Revision, space,
 };
 use revoada_core::limits::{KEY_BYTES_MAX, LEASE_TTL_MS_MAX, LEASES_MAX, SNAPSHOT_PART_BYTES, VALUE_BYTES_MAX};
+use revoada_core::sorting::SharedSort as _;
 
 use super::login_secret;
 use crate::error::StoreError;
@@ -76,7 +77,7 @@ pub(super) struct SnapshotKeyParts<'a> {
 
 impl<'a> SnapshotKeyParts<'a> {
     pub(super) fn of(view: &'a KeyspaceView, mut spaces: Vec<Bytes>, login_secret: Option<LoginSecret>) -> Self {
-        spaces.sort_by(|a, b| b.cmp(a));
+        spaces.order_by(|a, b| b.cmp(a));
         Self {
             view,
             spaces,

@@ -16,6 +16,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 use revoada::{ETCD_VERSION, system};
+use revoada_core::sorting::CollectMap as _;
 use revoada_net::task;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
@@ -53,7 +54,7 @@ Examples:
 /// for failures.
 pub fn main(arguments: &[String]) -> ExitCode {
     let readable = |(name, value): (OsString, OsString)| Some((name.into_string().ok()?, value.into_string().ok()?));
-    let environment: BTreeMap<String, String> = std::env::vars_os().filter_map(readable).collect();
+    let environment: BTreeMap<String, String> = std::env::vars_os().filter_map(readable).collect_map();
     let given = match EtcdFlagValues::read(arguments, &environment) {
         Ok(given) => given,
         Err(error) => return refuse(&error),
