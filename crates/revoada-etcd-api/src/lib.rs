@@ -6,6 +6,7 @@
 //! which everyone would compile 60 more crates.
 
 pub mod bolt;
+mod codec;
 pub mod database;
 pub mod schema;
 

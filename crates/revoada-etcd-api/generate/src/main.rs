@@ -31,6 +31,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     fs::write(out.join("schema.rs"), schema::tables(&pool))?;
     tonic_prost_build::configure()
         .bytes(".")
+        .codec_path("crate::codec::FittedCodec")
         .emit_rerun_if_changed(false)
         .out_dir(&out)
         .compile_fds(descriptors)?;

@@ -4,7 +4,7 @@
 //! prefix, with a filter for other keys in ranges and deletions. One missing filter would let a client's `del
 //! --from-key ''` delete every resource of the cluster.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Buf as _, BufMut, Bytes, BytesMut};
 use revoada_core::keyspace::KeyRange;
 
 /// The prefix of every key of etcd's clients.
@@ -22,8 +22,10 @@ pub fn stored(key: &[u8]) -> Bytes {
 }
 
 /// Removes the prefix from a stored key, without copying.
-pub fn shown(stored: &Bytes) -> Bytes {
-    stored.slice(1..)
+#[inline]
+pub fn shown(mut stored: Bytes) -> Bytes {
+    stored.advance(1);
+    stored
 }
 
 /// Returns the range of all keys of etcd's clients.
@@ -75,6 +77,6 @@ mod tests {
         assert!(one.contains(&stored(b"a")) && !one.contains(&stored(b"aa")));
         let some = range(b"a", b"c");
         assert!(some.contains(&stored(b"bz")) && !some.contains(&stored(b"c")));
-        assert_eq!(shown(&stored(b"key")), Bytes::from_static(b"key"));
+        assert_eq!(shown(stored(b"key")), Bytes::from_static(b"key"));
     }
 }

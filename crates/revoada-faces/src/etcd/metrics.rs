@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use axum::http::{HeaderMap, Response};
+use axum::http::{HeaderMap, HeaderName, Response};
 use bytes::Bytes;
 use hyper::body::{Body as HttpBody, Frame, SizeHint};
 use revoada_store::{DoublingHistogram, GroupMetrics, PeerMetrics};
@@ -190,7 +190,8 @@ impl CountedCall {
 
 /// Returns the code in the headers or trailers of a response.
 fn code_of(headers: &HeaderMap) -> Option<usize> {
-    let code = headers.get("grpc-status")?.to_str().ok()?.parse().ok()?;
+    static STATUS: HeaderName = HeaderName::from_static("grpc-status");
+    let code = headers.get(&STATUS)?.to_str().ok()?.parse().ok()?;
     Some(code).filter(|code| *code < CODES.len())
 }
 

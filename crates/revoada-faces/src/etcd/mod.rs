@@ -45,7 +45,7 @@ mod watch;
 
 use std::sync::Arc;
 
-use axum::http::{Extensions, HeaderMap};
+use axum::http::{Extensions, HeaderMap, HeaderName};
 use bytes::Bytes;
 use revoada_core::keyspace::{
     KeyEntry, KeyVersion, KeyspaceOperation, KeyspaceOutcome, KeyspaceView, OperationAnswer, Revision,
@@ -232,15 +232,18 @@ impl EtcdFace {
 
 /// True if only members that know a leader may serve a request (etcd: `WithRequireLeader`).
 fn needs_leader(headers: &HeaderMap) -> bool {
-    headers.get("hasleader").is_some_and(|asked| asked == "true")
+    static HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
+    headers.get(&HAS_LEADER).is_some_and(|asked| asked == "true")
 }
 
 /// Converts an entry to the protocol's message.
+#[inline]
 fn key_value(entry: KeyEntry) -> mvccpb::KeyValue {
-    version_of(keys::shown(&entry.key), entry.version)
+    version_of(keys::shown(entry.key), entry.version)
 }
 
 /// Converts a version of a key without the prefix to the protocol's message.
+#[inline]
 fn version_of(key: Bytes, version: KeyVersion) -> mvccpb::KeyValue {
     mvccpb::KeyValue {
         key,

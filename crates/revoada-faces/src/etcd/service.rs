@@ -69,8 +69,8 @@ impl EtcdFace {
     }
 }
 
-/// These functions are not generic, so tonic's code behind them is compiled in this crate, which is optimized for
-/// speed, and not in the caller's.
+/// These functions are not generic, so tonic's code behind them is compiled in this crate, and not in the caller's,
+/// which is less optimized.
 impl EtcdApiService {
     #[inline(never)]
     fn call_kv(&mut self, request: Request<Body>) -> DirectCall {

@@ -15,13 +15,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::http::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
 use bytes::Bytes;
 use revoada_core::keyspace::{KeyspaceView, LeaseId, OpResult, Revision, Txn, TxnAnswer, TxnOp};
 use revoada_core::limits::{ETCD_CATCH_UP_MS_MAX, ETCD_CURRENT_STATE_POLL_MS};
 use revoada_net::backoff::Backoff;
 use revoada_store::{Consistency, KeyspaceError, LOGIN_SECRET_BYTES, LoginSecret};
 use tokio::time::MissedTickBehavior;
-use tonic::metadata::{MetadataMap, MetadataValue};
+use tonic::metadata::MetadataMap;
 use tonic::{Extensions, Request, Status};
 
 use super::token::TokenRenewal;
@@ -64,9 +65,11 @@ impl EtcdCredentials {
     }
 
     fn from_parts(metadata: &MetadataMap, extensions: &Extensions) -> Self {
+        static TOKEN: HeaderName = HeaderName::from_static("token");
+        let headers: &HeaderMap = metadata.as_ref();
         // Most clients send `token`, some send `authorization`, with or without `Bearer` (etcd: `AuthInfoFromCtx`).
-        let given = metadata.get("token").or_else(|| metadata.get("authorization"));
-        let token = |given: &MetadataValue<_>| {
+        let given = headers.get(&TOKEN).or_else(|| headers.get(AUTHORIZATION));
+        let token = |given: &HeaderValue| {
             let text = given.to_str().unwrap_or_default();
             text.strip_prefix("Bearer ").unwrap_or(text).to_owned()
         };

@@ -154,7 +154,7 @@ impl EventBatch {
 
 /// Converts an event for a watch; returns `None` if the watch does not want it.
 fn shown(event: &KeyspaceEvent, wants: WantedEvents) -> Option<mvccpb::Event> {
-    let key = keys::shown(&event.key);
+    let key = keys::shown(event.key.clone());
     let (kind, kv, previous) = match &event.kind {
         EventKind::Put { version, previous } => {
             if !wants.puts {
