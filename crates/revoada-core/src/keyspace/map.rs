@@ -238,6 +238,7 @@ impl<V: Clone> CountedMap<V> {
 ///
 /// The standard library's search is branchless, so each of its reads waits for the one before, and a key is often a
 /// cache miss. This search lets the processor speculate, which makes it faster in large maps.
+#[inline]
 fn search(len: usize, compare: impl Fn(usize) -> Ordering) -> Result<usize, usize> {
     let (mut low, mut high) = (0, len);
     while low < high {

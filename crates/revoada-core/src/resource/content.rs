@@ -16,6 +16,8 @@ use super::refusal::ManifestRefusal;
 const DOMAIN: &[u8] = b"revoada resource content 1\0";
 /// Approximate size of the pieces for the hasher, in bytes: feeding it single bytes costs more than hashing.
 const PIECE_BYTES: usize = 4096;
+/// The largest object that [`field`] searches key by key.
+const COMPARED_KEYS_MAX: usize = 16;
 
 /// Returns the digest of `content`. Two documents have the same digest exactly if they differ at most in the order of
 /// keys and the spelling of numbers.
@@ -124,6 +126,19 @@ pub(crate) fn has_bounded_numbers(value: &Value) -> bool {
         Value::Object(object) => object.values().all(has_bounded_numbers),
         Value::Null | Value::Bool(_) | Value::String(_) => true,
     }
+}
+
+/// Returns a field of an object. Comparing a few keys takes less time than hashing one.
+pub(crate) fn field<'a>(object: &'a Map<String, Value>, key: &str) -> Option<&'a Value> {
+    if object.len() > COMPARED_KEYS_MAX {
+        return object.get(key);
+    }
+    object.iter().find_map(|(name, value)| (name == key).then_some(value))
+}
+
+/// Returns a field of a document's `metadata`.
+pub(crate) fn metadata_field<'a>(document: &'a Map<String, Value>, key: &str) -> Option<&'a Value> {
+    field(field(document, "metadata")?.as_object()?, key)
 }
 
 /// Adds an entry, unless the key exists already.

@@ -26,6 +26,9 @@ pub fn decode_text(bytes: &[u8]) -> Cow<'_, [u8]> {
             }
         }
     }
+    if text.is_ascii() {
+        return text;
+    }
     let marked = [b"\n", BYTE_ORDER_MARK].concat();
     if text.contains(&BYTE_ORDER_MARK[0]) && text.windows(marked.len()).any(|window| window == marked) {
         let mut rest = &text[..];

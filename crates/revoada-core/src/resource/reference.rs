@@ -68,7 +68,7 @@ impl ResourceRef {
             None => "",
         };
         let kind = text(object, "kind", "kind")?.ok_or(ManifestRefusal::Missing { field: "kind" })?;
-        let metadata = match object.get("metadata") {
+        let metadata = match content::field(object, "metadata") {
             Some(Value::Object(metadata)) => metadata,
             Some(Value::Null) | None => return Err(ManifestRefusal::Missing { field: "metadata.name" }),
             Some(other) => {
@@ -119,7 +119,7 @@ fn text<'a>(
     key: &str,
     field: &'static str,
 ) -> Result<Option<&'a str>, ManifestRefusal> {
-    match object.get(key) {
+    match content::field(object, key) {
         Some(Value::String(text)) => Ok(Some(text)),
         Some(Value::Null) | None => Ok(None),
         Some(other) => Err(ManifestRefusal::NotAString {
@@ -162,9 +162,9 @@ pub(crate) fn check_name(field: &'static str, name: &str) -> Result<(), Manifest
 fn is_ordinary(name: &str) -> bool {
     let mut before = b'.';
     name.bytes().all(|byte| {
-        let repeats_dot = byte == b'.' && before == b'.';
-        before = byte;
-        byte.is_ascii_graphic() && byte != b'/' && !repeats_dot
+        let follows_dot = std::mem::replace(&mut before, byte) == b'.';
+        // Letters and digits pass the first comparison.
+        matches!(byte, b'0'..=b'~' | b'!'..=b'-') || (byte == b'.' && !follows_dot)
     })
 }
 

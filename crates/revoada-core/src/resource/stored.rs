@@ -15,6 +15,7 @@ use bytes::Bytes;
 use revoada_attest::Digest;
 use serde_json::Value;
 
+use super::content::metadata_field;
 use super::{ManifestError, Resource, ResourceFormat, ResourceRef};
 use crate::error::ErrorKind;
 use crate::limits;
@@ -76,8 +77,8 @@ pub fn encode(resource: &Resource) -> Bytes {
     // The namespace is stored only if the document does not name it.
     let stated = resource
         .content
-        .get("metadata")
-        .and_then(|metadata| metadata.get("namespace"))
+        .as_object()
+        .and_then(|document| metadata_field(document, "namespace"))
         .and_then(Value::as_str);
     let namespace = if stated == Some(&*resource.reference.namespace) {
         ""

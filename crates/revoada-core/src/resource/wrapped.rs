@@ -5,6 +5,7 @@
 
 use serde_json::{Map, Value, json};
 
+use super::content;
 use super::meter::ContentBudget;
 use super::refusal::ManifestRefusal;
 
@@ -65,11 +66,8 @@ pub(super) fn unwrapped(content: Value, budget: &ContentBudget) -> Result<Wrappe
 }
 
 fn is_list(object: &Map<String, Value>) -> bool {
-    let is_named = object
-        .get("metadata")
-        .and_then(|metadata| metadata.get("name"))
-        .is_some_and(|name| !name.is_null());
-    match object.get("kind") {
+    let is_named = content::metadata_field(object, "name").is_some_and(|name| !name.is_null());
+    match content::field(object, "kind") {
         Some(Value::String(kind)) if kind == "List" => !is_named,
         Some(Value::String(kind)) => !is_named && kind.ends_with("List") && object.contains_key("items"),
         None => object.contains_key("revision") && object.get("items").is_some_and(Value::is_array),
@@ -80,9 +78,11 @@ fn is_list(object: &Map<String, Value>) -> bool {
 /// Returns the resource of a job that `nomad job inspect` or `nomad job run -output` wrote, or of the job alone, as
 /// Nomad's API returns it and `revoada get -o job` prints it.
 fn nomad_job(content: &Value) -> Option<Value> {
+    if content::field(content.as_object()?, "kind").is_some() {
+        return None;
+    }
     let alone = content.get("TaskGroups").is_some_and(Value::is_array) && content.get("metadata").is_none();
-    let job = content.get("Job").or(alone.then_some(content));
-    let job = job.filter(|_| content.get("kind").is_none())?;
+    let job = content.get("Job").or(alone.then_some(content))?;
     let field = |name: &str| job.get(name).and_then(Value::as_str).filter(|text| !text.is_empty());
     let mut metadata = json!({"name": field("ID").or_else(|| field("Name"))?});
     // Nomad writes this one for every job that names none.

@@ -110,6 +110,7 @@ struct JsonReader<'a> {
 }
 
 impl JsonReader<'_> {
+    #[inline]
     fn space(&mut self) {
         self.at += space(&self.bytes[self.at..]);
     }
@@ -235,12 +236,8 @@ impl JsonReader<'_> {
 
     fn string(&mut self) -> Result<String, ManifestFault> {
         self.at += 1;
-        let mut string = String::new();
+        let mut string = self.unescaped_run().to_owned();
         loop {
-            let run = unescaped(&self.bytes[self.at..]);
-            // The run begins and ends at ASCII bytes or at the end, so no character is split.
-            string.push_str(&self.text[self.at..self.at + run]);
-            self.at += run;
             match self.bytes.get(self.at) {
                 Some(b'"') => {
                     self.at += 1;
@@ -250,7 +247,16 @@ impl JsonReader<'_> {
                 Some(_) => return Err(self.expected("an escape (a control character is not allowed in a string)")),
                 None => return Err(self.expected("'\"'")),
             }
+            string.push_str(self.unescaped_run());
         }
+    }
+
+    #[inline]
+    fn unescaped_run(&mut self) -> &str {
+        let start = self.at;
+        self.at += unescaped(&self.bytes[start..]);
+        // The run begins and ends at ASCII bytes or at the end, so no character is split.
+        &self.text[start..self.at]
     }
 
     fn escape(&mut self) -> Result<char, ManifestFault> {
