@@ -16,8 +16,8 @@ use revoada_core::versions::{Authorship, RecordedVersion};
 use revoada_jobspec::{JobTarget, PodJob, ReferencedDocuments, admit_job, host_options, job_of_resource, runs_kind};
 use revoada_store::versions::ResourceVersions;
 use revoada_store::{
-    ApplyRequest, ApplyResult, BackendHealth, Capabilities, DeleteResult, ListRequest, ReadOptions, ResourcePage,
-    RestoreResult, SnapshotResult, StoreBackend, StoreError, StoredResource, WatchRequest, WatchStream,
+    ApplyRequest, ApplyResult, BackendHealth, Capabilities, DeleteResult, LazyResource, ListRequest, ReadOptions,
+    ResourcePage, RestoreResult, SnapshotResult, StoreBackend, StoreError, StoredResource, WatchRequest, WatchStream,
 };
 
 use crate::leader::LeaderSettings;
@@ -55,8 +55,8 @@ impl ResourceVersions for RunningVersions {
         })
     }
 
-    fn author_of(&self, stored: &StoredResource) -> Option<Authorship> {
-        self.versions.author_of(stored)
+    fn author_of(&self, reference: &ResourceRef, revision: u64, fingerprint: &dyn Fn() -> u64) -> Option<Authorship> {
+        self.versions.author_of(reference, revision, fingerprint)
     }
 
     async fn confirm(&self) -> Result<(), StoreError> {
@@ -223,6 +223,10 @@ impl StoreBackend for RunningBackend {
 
     async fn get(&self, reference: &ResourceRef, options: ReadOptions) -> Result<StoredResource, StoreError> {
         self.inner.get(reference, options).await
+    }
+
+    async fn get_lazily(&self, reference: &ResourceRef, options: ReadOptions) -> Result<LazyResource, StoreError> {
+        self.inner.get_lazily(reference, options).await
     }
 
     async fn list(&self, request: ListRequest) -> Result<ResourcePage, StoreError> {

@@ -14,6 +14,7 @@ use revoada_core::resource::{KindSelector, LabelSelector, Resource, ResourceRef}
 use crate::capability::Capabilities;
 use crate::error::StoreError;
 use crate::health::BackendHealth;
+use crate::lazy_resource::LazyResource;
 use crate::limits::APPLY_RESOURCES_MAX;
 use crate::resources::{ApplyResult, KindFilter, StoredResource};
 use crate::version_log::ResourceAuthor;
@@ -210,6 +211,11 @@ pub trait StoreBackend: Send + Sync {
 
     /// Reads one resource. Errors: `NotFound`, `Compacted`, `Invalid` (a revision in the future).
     async fn get(&self, reference: &ResourceRef, options: ReadOptions) -> Result<StoredResource, StoreError>;
+
+    /// Reads one resource as [`Self::get`] does, for a caller that may not need its parsed content.
+    async fn get_lazily(&self, reference: &ResourceRef, options: ReadOptions) -> Result<LazyResource, StoreError> {
+        self.get(reference, options).await.map(LazyResource::from)
+    }
 
     /// Reads one page of resources. Errors: `Compacted` (also of a continue token), `Invalid` (a token of another
     /// request or backend, a revision in the future).

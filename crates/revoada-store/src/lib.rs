@@ -26,6 +26,7 @@ mod health;
 mod keyspace;
 mod keyspace_backend;
 mod kubernetes_config;
+mod lazy_resource;
 pub mod limits;
 mod local;
 // For revoada's own crates. In `revoada-net` it would bring TLS and HTTP into this one.
@@ -64,6 +65,7 @@ pub use keyspace_backend::{
     renew_login_secret, verify_snapshot, write_etcd_snapshot, write_first_snapshot, write_snapshot,
 };
 pub use kubernetes_config::KubernetesConfig;
+pub use lazy_resource::LazyResource;
 pub use log_options::LogOptions;
 pub use memory::{MemoryBackend, MemoryKeyspace};
 pub use mirror::{ExistingResource, MirrorKeyspace, NumberedResource, ObservedResource};

@@ -13,11 +13,10 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use revoada_core::resource::{ResourceRef, key};
 use revoada_core::timestamp::Timestamp;
-use revoada_core::versions::{Authorship, RecordedVersion, fingerprint};
+use revoada_core::versions::{Authorship, RecordedVersion};
 
 use crate::backend::StoreBackend;
 use crate::error::StoreError;
-use crate::resources::StoredResource;
 
 pub use crate::version_log::{ResourceAuthor, VersionLog};
 pub use history::{ResourceHistory, ResourceVersion, UndoPlan};
@@ -34,8 +33,14 @@ pub trait ResourceVersions: Send + Sync {
     /// Returns the backend whose changes are recorded as those of `author`.
     fn backend_of(&self, author: &Arc<str>) -> Arc<dyn StoreBackend>;
 
-    /// Returns the author of a resource that was read, by the state at hand.
-    fn author_of(&self, _stored: &StoredResource) -> Option<Authorship> {
+    /// Returns the author of a resource that was read at `revision`, by the state at hand. It calls `fingerprint` only if
+    /// the revision does not identify the version.
+    fn author_of(
+        &self,
+        _reference: &ResourceRef,
+        _revision: u64,
+        _fingerprint: &dyn Fn() -> u64,
+    ) -> Option<Authorship> {
         None
     }
 
@@ -109,12 +114,12 @@ impl ResourceVersions for ClusterVersions {
         })
     }
 
-    fn author_of(&self, stored: &StoredResource) -> Option<Authorship> {
-        let key = self.home.key(&stored.resource.reference)?;
+    fn author_of(&self, reference: &ResourceRef, revision: u64, fingerprint: &dyn Fn() -> u64) -> Option<Authorship> {
+        let key = self.home.key(reference)?;
         let look_up = |fingerprint: &mut dyn FnMut() -> u64| {
             let mut found = None;
             self.log
-                .look(&mut |trails| found = trails.author_of(&key, stored.revision, &mut *fingerprint));
+                .look(&mut |trails| found = trails.author_of(&key, revision, &mut *fingerprint));
             found
         };
         // A fingerprint is rarely needed, and takes too long to keep writers waiting.
@@ -126,7 +131,7 @@ impl ResourceVersions for ClusterVersions {
         if !needs_fingerprint {
             return found;
         }
-        let fingerprint = fingerprint(&stored.resource);
+        let fingerprint = fingerprint();
         look_up(&mut || fingerprint)
     }
 

@@ -26,6 +26,7 @@ use crate::backend::{
 use crate::capability::Capabilities;
 use crate::error::{NotFound, PartlyApplied, StoreError};
 use crate::health::BackendHealth;
+use crate::lazy_resource::LazyResource;
 use crate::resources::{ApplyAction, ApplyResult, KindFilter, StoredResource};
 use crate::versions::ResourceVersions;
 use crate::watch::{WatchRequest, WatchStream};
@@ -123,9 +124,9 @@ impl CallerBackend {
                 continue;
             }
             match (guarded.read(&reference, read).await, &found) {
-                (Ok(one), None) => found = Some(one.resource.reference),
+                (Ok(one), None) => found = Some(one.reference().clone()),
                 (Ok(one), Some(other)) => {
-                    let one = one.resource.reference;
+                    let one = one.reference();
                     return Err(StoreError::invalid(format_args!(
                         "both {other} and {one} match; specify the group"
                     )));
@@ -240,11 +241,13 @@ impl GuardedBackend {
     }
 
     /// Reads a resource without a check.
-    async fn read(&self, reference: &ResourceRef, options: ReadOptions) -> Result<StoredResource, StoreError> {
+    async fn read(&self, reference: &ResourceRef, options: ReadOptions) -> Result<LazyResource, StoreError> {
         match AccessKind::of(reference) {
             // Boxed, because it would enlarge the future of every read.
-            Some(_) => Box::pin(self.read_object(reference, options)).await,
-            None => self.inner.get(reference, options).await,
+            Some(_) => Box::pin(self.read_object(reference, options))
+                .await
+                .map(LazyResource::from),
+            None => self.inner.get_lazily(reference, options).await,
         }
     }
 
@@ -402,6 +405,10 @@ impl StoreBackend for GuardedBackend {
     }
 
     async fn get(&self, reference: &ResourceRef, options: ReadOptions) -> Result<StoredResource, StoreError> {
+        self.get_lazily(reference, options).await?.parse()
+    }
+
+    async fn get_lazily(&self, reference: &ResourceRef, options: ReadOptions) -> Result<LazyResource, StoreError> {
         let allowed = |standing: &CallerStanding| {
             standing
                 .require_on(AccessVerb::Get, reference)
@@ -409,7 +416,7 @@ impl StoreBackend for GuardedBackend {
         };
         let standing = self.caller.check(allowed).await?;
         let got = self.read(reference, options).await?;
-        standing.require_on(AccessVerb::Get, &got.resource.reference)?;
+        standing.require_on(AccessVerb::Get, got.reference())?;
         Ok(got)
     }
 

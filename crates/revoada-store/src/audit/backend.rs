@@ -24,6 +24,7 @@ use crate::backend::{
 use crate::capability::Capabilities;
 use crate::error::StoreError;
 use crate::health::{BackendHealth, HealthCheck};
+use crate::lazy_resource::LazyResource;
 use crate::resources::{ApplyAction, ApplyResult, KindFilter, StoredResource};
 use crate::watch::{WatchRequest, WatchStream};
 
@@ -203,7 +204,11 @@ impl<B: StoreBackend + ?Sized> StoreBackend for AuditedBackend<B> {
     }
 
     async fn get(&self, reference: &ResourceRef, options: ReadOptions) -> Result<StoredResource, StoreError> {
-        let answer = self.backend.get(reference, options).await;
+        self.get_lazily(reference, options).await?.parse()
+    }
+
+    async fn get_lazily(&self, reference: &ResourceRef, options: ReadOptions) -> Result<LazyResource, StoreError> {
+        let answer = self.backend.get_lazily(reference, options).await;
         let revision = answer.as_ref().ok().map(|got| got.revision);
         self.note("get", || Some(reference.to_string()), revision, answer.as_ref().err())
             .await?;

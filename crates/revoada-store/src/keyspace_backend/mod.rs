@@ -32,6 +32,7 @@ use crate::capability::{Capabilities, Capability};
 use crate::error::{AlreadyExists, NotFound, PartlyApplied, RevisionCompacted, RevisionConflict, StoreError};
 use crate::health::{BackendHealth, HealthCheck};
 use crate::keyspace::{Consistency, Keyspace, KeyspaceError};
+use crate::lazy_resource::{self, LazyResource};
 use crate::limits::WATCHES_MAX;
 use crate::resources::{ApplyAction, ApplyResult, StoredResource};
 use crate::version_log::ResourceAuthor;
@@ -248,14 +249,8 @@ fn conflict(reference: &ResourceRef, expected: u64, actual: Option<u64>) -> Stor
 
 /// Decodes a stored resource.
 fn got(reference: &ResourceRef, version: &KeyVersion) -> Result<StoredResource, StoreError> {
-    let resource = stored::decode(&version.value, reference).map_err(|damage| {
-        StoreError::unavailable_because(
-            format_args!("the stored document of {reference} cannot be read"),
-            damage,
-        )
-    })?;
     Ok(StoredResource {
-        resource,
+        resource: lazy_resource::decode(reference, &version.value)?,
         create_revision: version.create_revision,
         revision: version.mod_revision,
         version: version.version,
@@ -326,6 +321,10 @@ impl<K: Keyspace + ?Sized + 'static> StoreBackend for KeyspaceBackend<K> {
     }
 
     async fn get(&self, reference: &ResourceRef, options: ReadOptions) -> Result<StoredResource, StoreError> {
+        self.get_lazily(reference, options).await?.parse()
+    }
+
+    async fn get_lazily(&self, reference: &ResourceRef, options: ReadOptions) -> Result<LazyResource, StoreError> {
         check(reference)?;
         let view = self.view(options).await?;
         let version = match options.revision {
@@ -335,7 +334,7 @@ impl<K: Keyspace + ?Sized + 'static> StoreBackend for KeyspaceBackend<K> {
         let version = version.ok_or_else(|| NotFound {
             reference: reference.clone(),
         })?;
-        got(reference, version)
+        Ok(LazyResource::encoded(reference.clone(), version))
     }
 
     async fn list(&self, request: ListRequest) -> Result<ResourcePage, StoreError> {

@@ -21,6 +21,7 @@ use crate::backend::{
 use crate::capability::{Capabilities, Capability};
 use crate::error::StoreError;
 use crate::health::BackendHealth;
+use crate::lazy_resource::LazyResource;
 use crate::limits::{VERSION_REPORT_DURATION_MAX, VERSION_REPORTS_AT_ONCE};
 use crate::resources::{ApplyAction, ApplyResult, StoredResource};
 use crate::watch::{WatchRequest, WatchStream};
@@ -150,6 +151,10 @@ impl StoreBackend for ReportingBackend {
 
     async fn get(&self, reference: &ResourceRef, options: ReadOptions) -> Result<StoredResource, StoreError> {
         self.inner.get(reference, options).await
+    }
+
+    async fn get_lazily(&self, reference: &ResourceRef, options: ReadOptions) -> Result<LazyResource, StoreError> {
+        self.inner.get_lazily(reference, options).await
     }
 
     async fn list(&self, request: ListRequest) -> Result<ResourcePage, StoreError> {

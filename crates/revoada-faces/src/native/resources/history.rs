@@ -132,7 +132,7 @@ impl ResourceOperations {
         }
         let in_core = exact(target.clone());
         let absent = match self.find(target, read).await {
-            Ok(there) => return Ok((there.resource.reference.clone(), Some(there))),
+            Ok(there) => return Ok((there.reference().clone(), Some(there.parse()?))),
             Err(absent) if matches!(absent.kind, ErrorKind::NotFound | ErrorKind::Invalid) => absent,
             Err(error) => return Err(error),
         };

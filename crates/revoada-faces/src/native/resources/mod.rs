@@ -15,11 +15,12 @@ use revoada_core::access::{AccessSubject, AccessVerb};
 use revoada_core::error::ErrorKind;
 use revoada_core::limits::{APPLY_CONTENT_BYTES_MAX, APPLY_DOCUMENTS_MAX};
 use revoada_core::resource::{ContentBudget, Resource, ResourceFormat, ResourceRef};
+use revoada_core::versions::fingerprint;
 use revoada_net::task;
 use revoada_store::access::CallerBackend;
 use revoada_store::versions::ResourceVersions;
 use revoada_store::{
-    ApplyRequest, KindFilter, ListRequest, ReadOptions, ResourcePage, StoreBackend, StoreError, StoredResource,
+    ApplyRequest, KindFilter, LazyResource, ListRequest, ReadOptions, ResourcePage, StoreBackend, StoreError,
     WatchRequest, WatchStream,
 };
 
@@ -86,17 +87,24 @@ impl ResourceOperations {
             format,
         } = request;
         let got = self.find(target, ReadOptions { revision, stale }).await?;
-        let changed = self.resources.versions().author_of(&got).as_ref().map(changed_by);
-        let StoredResource {
-            resource,
+        let LazyResource {
             create_revision,
             revision,
             version,
+            ..
         } = got;
-        let format = format.unwrap_or(resource.format);
-        let is_copied = format == resource.format && format != ResourceFormat::Yaml;
-        let long = !is_copied && resource.document.len() > INLINE_BYTES_MAX;
-        let document = offload_if(long, move || render(&resource, format)).await?;
+        let versions = self.resources.versions();
+        let author = versions.author_of(got.reference(), revision, &|| got.fingerprint());
+        let changed = author.as_ref().map(changed_by);
+        let applied = got.document()?;
+        let format = format.unwrap_or(applied.format);
+        let document = if format == applied.format && got.is_printed_verbatim() {
+            applied.document
+        } else {
+            let is_copied = format == applied.format && format != ResourceFormat::Yaml;
+            let long = !is_copied && applied.document.len() > INLINE_BYTES_MAX;
+            offload_if(long, move || render(&got.parse()?.resource, format)).await?
+        };
         Ok(GotResource {
             format,
             document,
@@ -197,18 +205,18 @@ impl ResourceOperations {
     }
 
     /// Reads the resource at the address of `target`.
-    async fn find(&self, target: Target, read: ReadOptions) -> Result<StoredResource, Failure> {
+    async fn find(&self, target: Target, read: ReadOptions) -> Result<LazyResource, Failure> {
         let any_group = target.group.is_none();
         let reference = exact(target);
         // A user may lack the core group, and would leave a refusal in the audit log.
         if !any_group || !matches!(self.resources.caller().subject(), AccessSubject::User(_)) {
-            match self.backend().get(&reference, read).await {
+            match self.backend().get_lazily(&reference, read).await {
                 Err(StoreError::NotFound(_) | StoreError::Invalid(_)) if any_group => {}
                 got => return Ok(got?),
             }
         }
         let reference = Box::pin(self.resources.resolve(reference, AccessVerb::Get, read)).await?;
-        Ok(self.backend().get(&reference, read).await?)
+        Ok(self.backend().get_lazily(&reference, read).await?)
     }
 }
 
@@ -248,7 +256,10 @@ fn parse_all(documents: &[Document]) -> Result<Vec<Resource>, Failure> {
 
 fn page(listing: &ResourcePage, versions: Option<&dyn ResourceVersions>) -> Result<Bytes, Failure> {
     let changed = versions.into_iter().flat_map(|versions| {
-        let authors = listing.items.iter().map(move |got| versions.author_of(got));
+        let authors = listing
+            .items
+            .iter()
+            .map(move |got| versions.author_of(&got.resource.reference, got.revision, &|| fingerprint(&got.resource)));
         authors.map(|by| by.as_ref().map(changed_by))
     });
     let items: Vec<_> = listing.items.iter().map(|got| got.resource.stated_content()).collect();
