@@ -23,6 +23,7 @@ use revoada_core::keyspace::{
     Revision, space,
 };
 use revoada_core::limits::{KEY_BYTES_MAX, LEASE_TTL_MS_MAX, LEASES_MAX, SNAPSHOT_PART_BYTES, VALUE_BYTES_MAX};
+use revoada_core::resource::RESOURCE_PREFIX;
 use revoada_core::sorting::SharedSort as _;
 
 use super::login_secret;
@@ -183,7 +184,7 @@ pub(super) fn read_parts(
     for part in parts {
         let mut part = &part[..];
         while part.has_remaining() {
-            let key = sized(&mut part)?;
+            let key = plain_key(&mut part)?;
             let lease = part.try_get_u64_le().map_err(cut)?;
             let value = sized(&mut part)?;
             if lease != NO_LEASE {
@@ -248,7 +249,7 @@ impl CheckedKeys {
     pub(super) fn check_part(&mut self, part: &Bytes) -> Result<(), StoreError> {
         let mut part = &part[..];
         while part.has_remaining() {
-            let key = sized(&mut part)?;
+            let key = plain_key(&mut part)?;
             let lease = part.try_get_u64_le().map_err(cut)?;
             let value = sized(&mut part)?;
             let what = if key.is_empty() || key.len() > KEY_BYTES_MAX || value.len() > VALUE_BYTES_MAX {
@@ -275,6 +276,17 @@ impl CheckedKeys {
     }
 }
 
+/// Reads a key, and refuses that of a resource: nothing would validate its document, and reads may return it unparsed.
+fn plain_key(part: &mut &[u8]) -> Result<Bytes, StoreError> {
+    let key = sized(part)?;
+    if key.starts_with(RESOURCE_PREFIX) {
+        return Err(StoreError::invalid(
+            "the snapshot is damaged: its section of keys contains a resource",
+        ));
+    }
+    Ok(key)
+}
+
 fn sized(part: &mut &[u8]) -> Result<Bytes, StoreError> {
     let length = part.try_get_u32_le().map_err(cut)? as usize;
     if part.remaining() < length {
@@ -285,4 +297,21 @@ fn sized(part: &mut &[u8]) -> Result<Bytes, StoreError> {
 
 fn cut(error: bytes::TryGetError) -> StoreError {
     StoreError::invalid_because("the snapshot's keys are truncated", error)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_resource_among_the_keys_is_refused() {
+        let key = [RESOURCE_PREFIX, b"\0A\0\0a\0"].concat();
+        let mut part = Vec::new();
+        part.put_u32_le(key.len() as u32);
+        part.put_slice(&key);
+        part.put_u64_le(NO_LEASE);
+        part.put_u32_le(0);
+        let error = read_parts(&[part.into()], Vec::new(), &mut Vec::new()).unwrap_err();
+        assert!(error.to_string().contains("contains a resource"), "{error}");
+    }
 }
