@@ -16,6 +16,8 @@ use crate::resources::StoredResource;
 #[derive(Debug)]
 pub struct LazyResource {
     content: LazyContent,
+    /// The document as it was applied.
+    pub applied: UnparsedDocument,
     /// See [`StoredResource::create_revision`].
     pub create_revision: u64,
     /// See [`StoredResource::revision`].
@@ -32,14 +34,18 @@ enum LazyContent {
 
 impl LazyResource {
     /// Wraps the version that a keyspace has under the key of `reference`.
-    pub(crate) fn encoded(reference: ResourceRef, version: &KeyVersion) -> Self {
+    ///
+    /// # Errors
+    /// `Unavailable` if the header of the stored value is damaged, or of a newer version.
+    pub(crate) fn encoded(reference: ResourceRef, version: &KeyVersion) -> Result<Self, StoreError> {
         let value = version.value.clone();
-        Self {
+        Ok(Self {
+            applied: stored::document(&value).map_err(|damage| unreadable(&reference, damage))?,
             content: LazyContent::Encoded { reference, value },
             create_revision: version.create_revision,
             revision: version.mod_revision,
             version: version.version,
-        }
+        })
     }
 
     /// Returns the address of the resource.
@@ -50,23 +56,7 @@ impl LazyResource {
         }
     }
 
-    /// Returns the document as it was applied.
-    ///
-    /// # Errors
-    /// `Unavailable` if the header of the stored value is damaged, or of a newer version.
-    pub fn document(&self) -> Result<UnparsedDocument, StoreError> {
-        match &self.content {
-            LazyContent::Parsed(resource) => Ok(UnparsedDocument {
-                format: resource.format,
-                document: resource.document.clone(),
-            }),
-            LazyContent::Encoded { reference, value } => {
-                stored::document(value).map_err(|damage| unreadable(reference, damage))
-            }
-        }
-    }
-
-    /// Returns true if [`Self::document`] is known to need no edit for printing; see [`stored::is_printed_verbatim`].
+    /// Returns true if [`Self::applied`] is known to need no edit for printing; see [`stored::is_printed_verbatim`].
     pub fn is_printed_verbatim(&self) -> bool {
         matches!(&self.content, LazyContent::Encoded { value, .. } if stored::is_printed_verbatim(value))
     }
@@ -84,7 +74,7 @@ impl LazyResource {
     /// Parses the document, unless the backend has done so.
     ///
     /// # Errors
-    /// `Unavailable` if the stored value is damaged, or of a newer version.
+    /// `Unavailable` if the stored document is damaged.
     pub fn parse(self) -> Result<StoredResource, StoreError> {
         Ok(StoredResource {
             resource: match self.content {
@@ -101,6 +91,10 @@ impl LazyResource {
 impl From<StoredResource> for LazyResource {
     fn from(stored: StoredResource) -> Self {
         Self {
+            applied: UnparsedDocument {
+                format: stored.resource.format,
+                document: stored.resource.document.clone(),
+            },
             content: LazyContent::Parsed(Box::new(stored.resource)),
             create_revision: stored.create_revision,
             revision: stored.revision,
@@ -135,7 +129,7 @@ mod tests {
         resource.unwrap().with_default_namespace("team").unwrap()
     }
 
-    fn encoded(resource: &Resource, value: Bytes) -> LazyResource {
+    fn encoded(resource: &Resource, value: Bytes) -> Result<LazyResource, StoreError> {
         let version = KeyVersion {
             value,
             create_revision: 2,
@@ -150,7 +144,7 @@ mod tests {
     fn an_encoded_resource_answers_as_the_parsed_one_does() {
         use ResourceFormat::{Hcl, Json, Native, Yaml};
         for resource in [Hcl, Json, Native, Yaml].map(resource) {
-            let lazy = encoded(&resource, stored::encode(&resource));
+            let lazy = encoded(&resource, stored::encode(&resource)).unwrap();
             let expected = StoredResource {
                 resource,
                 create_revision: 2,
@@ -159,7 +153,7 @@ mod tests {
             };
             let parsed = LazyResource::from(expected.clone());
             assert_eq!(lazy.reference(), parsed.reference());
-            assert_eq!(lazy.document().unwrap(), parsed.document().unwrap());
+            assert_eq!(lazy.applied, parsed.applied);
             assert_eq!(lazy.fingerprint(), parsed.fingerprint());
             assert_eq!(lazy.parse().unwrap(), expected);
             assert_eq!(parsed.parse().unwrap(), expected);
@@ -169,7 +163,11 @@ mod tests {
     #[test]
     fn a_document_is_verbatim_only_if_printing_keeps_it() {
         use ResourceFormat::{Hcl, Json, Native, Yaml};
-        let is_verbatim = |resource: &Resource| encoded(resource, stored::encode(resource)).is_printed_verbatim();
+        let is_verbatim = |resource: &Resource| {
+            encoded(resource, stored::encode(resource))
+                .unwrap()
+                .is_printed_verbatim()
+        };
         for format in [Hcl, Json, Native, Yaml] {
             assert!(!is_verbatim(&resource(format)), "printing adds the namespace");
             for metadata in [json!({"name": "a"}), json!({"name": "a", "namespace": "team"})] {
@@ -188,7 +186,7 @@ mod tests {
         let resource = resource(ResourceFormat::Json);
         let mut value = stored::encode(&resource).to_vec();
         value[0] += 1;
-        let error = encoded(&resource, value.into()).document().unwrap_err();
+        let error = encoded(&resource, value.into()).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Unavailable);
     }
 }

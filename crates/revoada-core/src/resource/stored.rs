@@ -122,8 +122,8 @@ pub fn document(stored: &Bytes) -> Result<UnparsedDocument, StoredError> {
     Ok(UnparsedDocument { format, document })
 }
 
-/// Returns true if the stored document is also the one to print in its own format. A document is not if its namespace was
-/// supplied from outside, or if it is YAML, whose strings may need quotes.
+/// Returns true if printing the document in its own format needs no edit. Printing adds a namespace that was supplied from
+/// outside, and may quote strings in YAML.
 pub fn is_printed_verbatim(stored: &Bytes) -> bool {
     split(stored).is_ok_and(|(format, namespace, _)| namespace.is_empty() && format != ResourceFormat::Yaml)
 }

@@ -334,7 +334,7 @@ impl<K: Keyspace + ?Sized + 'static> StoreBackend for KeyspaceBackend<K> {
         let version = version.ok_or_else(|| NotFound {
             reference: reference.clone(),
         })?;
-        Ok(LazyResource::encoded(reference.clone(), version))
+        LazyResource::encoded(reference.clone(), version)
     }
 
     async fn list(&self, request: ListRequest) -> Result<ResourcePage, StoreError> {

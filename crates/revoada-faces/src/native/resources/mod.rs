@@ -96,10 +96,10 @@ impl ResourceOperations {
         let versions = self.resources.versions();
         let author = versions.author_of(got.reference(), revision, &|| got.fingerprint());
         let changed = author.as_ref().map(changed_by);
-        let applied = got.document()?;
+        let applied = &got.applied;
         let format = format.unwrap_or(applied.format);
         let document = if format == applied.format && got.is_printed_verbatim() {
-            applied.document
+            got.applied.document
         } else {
             let is_copied = format == applied.format && format != ResourceFormat::Yaml;
             let long = !is_copied && applied.document.len() > INLINE_BYTES_MAX;
