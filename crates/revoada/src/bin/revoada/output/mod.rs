@@ -45,7 +45,7 @@ pub enum OutputFormat {
     Unit,
     /// The job file of a Nomad job.
     Job,
-    /// The table, and for resources who changed each last and when.
+    /// The table at any width, and for resources who changed each last and when.
     Wide,
 }
 
