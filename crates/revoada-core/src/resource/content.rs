@@ -16,7 +16,7 @@ use super::refusal::ManifestRefusal;
 const DOMAIN: &[u8] = b"revoada resource content 1\0";
 /// Approximate size of the pieces for the hasher, in bytes: feeding it single bytes costs more than hashing.
 const PIECE_BYTES: usize = 4096;
-/// The largest object that [`field`] searches key by key.
+/// The most keys that [`field`] compares one by one.
 const COMPARED_KEYS_MAX: usize = 16;
 
 /// Returns the digest of `content`. Two documents have the same digest exactly if they differ at most in the order of

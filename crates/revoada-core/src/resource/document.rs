@@ -217,6 +217,10 @@ fn written(content: Value, format: ResourceFormat) -> Result<Resource, ManifestR
 /// Builds a resource that can be stored: the limit of its size counts its content as compact JSON, as in Kubernetes. If
 /// `document` has more bytes than that, it is replaced by this JSON.
 fn fitted(content: Value, format: ResourceFormat, document: Bytes) -> Result<Resource, ManifestRefusal> {
+    // Rewriting JSON adds at most a sign to each exponent, so a small document needs no second pass.
+    if format == ResourceFormat::Json && document.len() < limits::DOCUMENT_BYTES_MAX / 2 {
+        return assemble(content, format, document);
+    }
     let bytes = json::written_bytes(&content);
     if bytes >= limits::DOCUMENT_BYTES_MAX {
         return Err(ManifestRefusal::TooLarge { bytes });

@@ -5,6 +5,8 @@
 
 use std::borrow::Cow;
 
+use memchr::memchr;
+
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
 /// Returns a text as UTF-8 with line breaks that have a line feed, and without byte-order marks at the beginning of
@@ -19,18 +21,18 @@ pub fn decode_text(bytes: &[u8]) -> Cow<'_, [u8]> {
     if let Some(rest) = text.strip_prefix(BYTE_ORDER_MARK) {
         text = Cow::Owned(rest.to_vec());
     }
-    if !text.contains(&b'\n') && text.contains(&b'\r') {
+    if memchr(b'\r', &text).is_some() && memchr(b'\n', &text).is_none() {
         for byte in text.to_mut() {
             if *byte == b'\r' {
                 *byte = b'\n';
             }
         }
     }
-    if text.is_ascii() {
+    if memchr(BYTE_ORDER_MARK[0], &text).is_none() {
         return text;
     }
     let marked = [b"\n", BYTE_ORDER_MARK].concat();
-    if text.contains(&BYTE_ORDER_MARK[0]) && text.windows(marked.len()).any(|window| window == marked) {
+    if text.windows(marked.len()).any(|window| window == marked) {
         let mut rest = &text[..];
         let mut plain = Vec::with_capacity(text.len());
         while let Some(at) = rest.windows(marked.len()).position(|window| window == marked) {

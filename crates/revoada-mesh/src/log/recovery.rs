@@ -15,7 +15,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use revoada_core::limits::LOG_READ_CHUNK_BYTES;
 
 use super::disk::{LogFolder, SegmentFile};
@@ -440,7 +440,7 @@ struct FileWindow<'a> {
     length: u64,
     start: u64,
     filled: usize,
-    buffer: Vec<u8>,
+    buffer: BytesMut,
 }
 
 impl<'a> FileWindow<'a> {
@@ -450,7 +450,7 @@ impl<'a> FileWindow<'a> {
             length: file.len()?,
             start: 0,
             filled: 0,
-            buffer: Vec::new(),
+            buffer: BytesMut::new(),
         })
     }
 
