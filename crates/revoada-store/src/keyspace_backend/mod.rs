@@ -129,23 +129,16 @@ impl<K: Keyspace + ?Sized> KeyspaceBackend<K> {
 
     async fn apply_one(&self, resource: &Resource, if_revision: Option<u64>) -> Result<ApplyResult, StoreError> {
         let reference = &resource.reference;
-        let txn = Txn {
-            compares: if_revision
-                .map(|revision| last_changed_at(reference, revision))
-                .into_iter()
-                .collect(),
-            then: vec![TxnOp::Put {
-                key: key(reference),
-                value: stored::encode(resource),
-                lease: NO_LEASE,
-                keep_value: false,
-                keep_lease: false,
-                same_prefix_bytes: stored::same_prefix_bytes(resource),
-                previous: false,
-            }],
-            otherwise: vec![read_numbers(reference)],
+        let put = TxnOp::Put {
+            key: key(reference),
+            value: stored::encode(resource),
+            lease: NO_LEASE,
+            keep_value: false,
+            keep_lease: false,
+            same_prefix_bytes: stored::same_prefix_bytes(resource),
+            previous: false,
         };
-        let (revision, answer) = self.write(txn).await?;
+        let (revision, answer) = self.write(conditional(put, reference, if_revision)).await?;
         let (action, revision) = match first(&answer) {
             Some(OpResult::Put { created: true, .. }) => (ApplyAction::Created, revision),
             Some(OpResult::Put { created: false, .. }) => (ApplyAction::Updated, revision),
@@ -197,6 +190,23 @@ fn is_same(there: &[u8], resource: &Resource) -> bool {
     match stored::same_prefix_bytes(resource) as usize {
         prefix if prefix <= there.len() && prefix <= new.len() => there[..prefix] == new[..prefix],
         _ => *there == *new,
+    }
+}
+
+/// Returns the transaction that makes `change` if the resource is at `if_revision`, and otherwise reads its revision.
+/// Without a condition it has no read, which every node would store and decode in vain.
+fn conditional(change: TxnOp, reference: &ResourceRef, if_revision: Option<Revision>) -> Txn {
+    let (compares, otherwise) = match if_revision {
+        Some(revision) => (
+            vec![last_changed_at(reference, revision)],
+            vec![read_numbers(reference)],
+        ),
+        None => (Vec::new(), Vec::new()),
+    };
+    Txn {
+        compares,
+        then: vec![change],
+        otherwise,
     }
 }
 
@@ -354,15 +364,8 @@ impl<K: Keyspace + ?Sized + 'static> StoreBackend for KeyspaceBackend<K> {
                 "revision 0 means that the resource does not exist; specify its current revision to delete it",
             ));
         }
-        let txn = Txn {
-            compares: if_revision
-                .map(|revision| last_changed_at(reference, revision))
-                .into_iter()
-                .collect(),
-            then: vec![TxnOp::delete(KeyRange::One(key(reference)))],
-            otherwise: vec![read_numbers(reference)],
-        };
-        let (revision, answer) = self.write(txn).await?;
+        let delete = TxnOp::delete(KeyRange::One(key(reference)));
+        let (revision, answer) = self.write(conditional(delete, reference, if_revision)).await?;
         match first(&answer) {
             Some(OpResult::Deleted { count: 0, .. }) => Err(NotFound {
                 reference: reference.clone(),
