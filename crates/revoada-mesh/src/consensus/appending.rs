@@ -22,7 +22,7 @@ use revoada_attest::planted::{Bug, is_planted};
 use revoada_core::limits;
 
 use super::log_store::bytes_of;
-use super::network::{decode, encode_with, failed, verb};
+use super::network::{MESSAGE_BYTES, decode, encode_into, failed, verb};
 use super::seats::VoterSeats;
 use super::types::{AppendEntriesRequest, Entry, LogId, RaftTypes, RpcError, StreamAppendResult, Vote};
 use crate::addresses::AddressBook;
@@ -266,9 +266,10 @@ impl<R: Runtime, S: Stream<Item = AppendEntriesRequest<R>> + Unpin> AppendStream
                 }
             }
         }
-        let body = encode_with(&request, request.entries.iter().map(bytes_of).sum())?;
-        self.append.in_flight.sent(body.len());
-        self.append.stream.send(verb::APPEND, body).await.map_err(failed)
+        let body_bytes = MESSAGE_BYTES + request.entries.iter().map(bytes_of).sum::<usize>();
+        let frame = encode_into(self.append.stream.begin_frame(verb::APPEND, body_bytes), &request)?;
+        self.append.in_flight.sent(frame.len());
+        self.append.stream.send(frame).await.map_err(failed)
     }
 
     fn answered(&mut self, answer: Option<&[u8]>) -> Option<Result<StreamAppendResult<R>, RpcError<R>>> {

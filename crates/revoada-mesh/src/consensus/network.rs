@@ -66,22 +66,20 @@ struct SnapshotBegin {
 }
 
 /// Initial buffer for a message, large enough for one without entries, so that the many small ones never reallocate.
-const MESSAGE_BYTES: usize = 256;
+pub(super) const MESSAGE_BYTES: usize = 256;
 
 /// Encodes a message without entries.
 pub(super) fn encode<R: Runtime, T: Serialize>(value: &T) -> Result<Bytes, RpcError<R>> {
-    encode_with(value, 0)
+    encode_into(Vec::with_capacity(MESSAGE_BYTES), value)
 }
 
-/// Encodes a message with entries of about this size.
-pub(super) fn encode_with<R: Runtime, T: Serialize>(value: &T, entry_bytes: usize) -> Result<Bytes, RpcError<R>> {
-    cbor4ii::serde::to_vec(Vec::with_capacity(MESSAGE_BYTES + entry_bytes), value)
-        .map(Bytes::from)
-        .map_err(|error| {
-            RpcError::Network(NetworkError::new(&io::Error::other(format!(
-                "a message cannot be encoded: {error}"
-            ))))
-        })
+/// Appends a message to `buffer`.
+pub(super) fn encode_into<R: Runtime, T: Serialize>(buffer: Vec<u8>, value: &T) -> Result<Bytes, RpcError<R>> {
+    cbor4ii::serde::to_vec(buffer, value).map(Bytes::from).map_err(|error| {
+        RpcError::Network(NetworkError::new(&io::Error::other(format!(
+            "a message cannot be encoded: {error}"
+        ))))
+    })
 }
 
 /// Decodes an answer.

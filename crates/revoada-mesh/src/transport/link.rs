@@ -49,11 +49,17 @@ impl LinkMessage {
 
     /// Encodes the message as a frame.
     pub fn encode(&self) -> Bytes {
-        let mut bytes = BytesMut::with_capacity(Self::HEADER_BYTES + self.body.len());
-        bytes.put_u8(self.verb);
-        bytes.put_u64_le(self.call);
-        bytes.put_slice(&self.body);
-        bytes.freeze()
+        let mut frame = Self::header(self.verb, self.call, self.body.len());
+        frame.extend_from_slice(&self.body);
+        frame.into()
+    }
+
+    /// Returns the header of a frame, with capacity for its body.
+    fn header(verb: u8, call: u64, body_bytes: usize) -> Vec<u8> {
+        let mut frame = Vec::with_capacity(Self::HEADER_BYTES + body_bytes);
+        frame.put_u8(verb);
+        frame.put_u64_le(call);
+        frame
     }
 
     /// Decodes a frame; returns `None` if it is too short.
@@ -69,6 +75,29 @@ impl LinkMessage {
             call,
             body: frame,
         })
+    }
+}
+
+impl From<LinkMessage> for Bytes {
+    fn from(message: LinkMessage) -> Self {
+        message.encode()
+    }
+}
+
+/// A message that waits for the writer of a calling side.
+enum QueuedCall {
+    /// A call, whose body the caller may keep for another attempt: encoding it before its turn would double its memory.
+    Message(LinkMessage),
+    /// A frame of a stream.
+    Encoded(Bytes),
+}
+
+impl From<QueuedCall> for Bytes {
+    fn from(call: QueuedCall) -> Self {
+        match call {
+            QueuedCall::Message(message) => message.encode(),
+            QueuedCall::Encoded(frame) => frame,
+        }
     }
 }
 
@@ -98,7 +127,7 @@ enum WaitingCall {
 
 /// The calling side of a link. Cheap to clone; the connection closes with the last clone.
 pub struct NodeLink<R: Runtime = Tokio> {
-    calls: mpsc::Sender<LinkMessage>,
+    calls: mpsc::Sender<QueuedCall>,
     waiting: WaitingCalls,
     next: Arc<AtomicU64>,
     closed: CancellationToken,
@@ -224,7 +253,7 @@ impl<R: Runtime> NodeLink<R> {
         };
         let sent = async {
             self.calls
-                .send(LinkMessage { verb, call, body })
+                .send(QueuedCall::Message(LinkMessage { verb, call, body }))
                 .await
                 .map_err(|_| LinkCallError::NotSent)?;
             receive.await.map_err(|_| LinkCallError::Broken)
@@ -272,14 +301,15 @@ pub struct LinkStream<R: Runtime = Tokio> {
 }
 
 impl<R: Runtime> LinkStream<R> {
-    /// Sends one message of the stream; waits while the link's queue is full.
-    pub async fn send(&self, verb: u8, body: Bytes) -> Result<(), LinkCallError> {
-        let message = LinkMessage {
-            verb,
-            call: self.call,
-            body,
-        };
-        self.link.calls.send(message).await.map_err(|_| LinkCallError::NotSent)
+    /// Returns the header of a frame of this stream. The caller appends the body, which saves a copy of it.
+    pub fn begin_frame(&self, verb: u8, body_bytes: usize) -> Vec<u8> {
+        LinkMessage::header(verb, self.call, body_bytes)
+    }
+
+    /// Sends a frame that [`Self::begin_frame`] began; waits while the link's queue is full.
+    pub async fn send(&self, frame: Bytes) -> Result<(), LinkCallError> {
+        let queued = self.link.calls.send(QueuedCall::Encoded(frame)).await;
+        queued.map_err(|_| LinkCallError::NotSent)
     }
 
     /// The disk that the other side has presented.
@@ -307,11 +337,11 @@ impl<R: Runtime> Drop for LinkStream<R> {
 }
 
 /// Writes the messages from `queue`, with one flush per burst, until either end closes.
-pub async fn write<F: FramedStream>(mut sink: SplitSink<F, Bytes>, mut queue: mpsc::Receiver<LinkMessage>) {
+pub async fn write<F: FramedStream>(mut sink: SplitSink<F, Bytes>, mut queue: mpsc::Receiver<impl Into<Bytes>>) {
     let mut burst = Vec::new();
     while queue.recv_many(&mut burst, 256).await > 0 {
         for message in burst.drain(..) {
-            if sink.feed(message.encode()).await.is_err() {
+            if sink.feed(message.into()).await.is_err() {
                 return;
             }
         }

@@ -1,6 +1,6 @@
 use tokio::sync::watch;
 
-use super::link::{LinkCallError, LinkMessage, NodeLink};
+use super::link::{LinkCallError, LinkMessage, LinkStream, NodeLink};
 use super::*;
 
 /// A link from node 2 to node 1, which does `serve` with the connection.
@@ -18,6 +18,12 @@ where
 
 async fn next(connection: &mut NodeConnection) -> Option<LinkMessage> {
     Some(LinkMessage::decode(connection.frames.next().await?.ok()?).unwrap())
+}
+
+async fn send(stream: &LinkStream, body: &[u8]) -> Result<(), LinkCallError> {
+    let mut frame = stream.begin_frame(1, body.len());
+    frame.extend_from_slice(body);
+    stream.send(frame.into()).await
 }
 
 async fn answer(connection: &mut NodeConnection, to: &LinkMessage, body: &'static [u8]) {
@@ -132,17 +138,17 @@ async fn a_stream_is_answered_in_order_beside_other_calls() {
     .await;
     let mut stream = link.stream(8).unwrap();
     for n in 0..8u8 {
-        stream.send(1, Bytes::copy_from_slice(&[n])).await.unwrap();
+        send(&stream, &[n]).await.unwrap();
         link.call(2, Bytes::new(), SOON).await.unwrap();
     }
     for n in 0..8u8 {
         assert_eq!(&timeout(SOON, stream.receive()).await.unwrap().unwrap()[..], &[n]);
     }
     // Answers to a dropped stream do not reach the next one.
-    stream.send(1, Bytes::from_static(b"old")).await.unwrap();
+    send(&stream, b"old").await.unwrap();
     drop(stream);
     let mut stream = link.stream(8).unwrap();
-    stream.send(1, Bytes::from_static(b"new")).await.unwrap();
+    send(&stream, b"new").await.unwrap();
     assert_eq!(&timeout(SOON, stream.receive()).await.unwrap().unwrap()[..], b"new");
 }
 
@@ -153,9 +159,9 @@ async fn a_stream_ends_with_its_link() {
     })
     .await;
     let mut stream = link.stream(8).unwrap();
-    stream.send(1, Bytes::new()).await.unwrap();
+    send(&stream, b"").await.unwrap();
     assert_eq!(timeout(SOON, stream.receive()).await.unwrap(), None);
-    assert_eq!(stream.send(1, Bytes::new()).await, Err(LinkCallError::NotSent));
+    assert_eq!(send(&stream, b"").await, Err(LinkCallError::NotSent));
 }
 
 #[test]
