@@ -50,7 +50,7 @@ use tokio::sync::watch;
 
 use crate::backend_health::BackendHealthCache;
 use crate::directory::{NamedMember, StoredDirectory};
-use crate::driver::{Driver, StepError};
+use crate::driver::{RoleDriver, StepError};
 use crate::events::StoredEvents;
 use crate::features::NodeFeatures;
 use crate::hooks::{BackupReports, RoomCheck, StopReason};
@@ -76,7 +76,7 @@ pub(crate) struct StatusReadings {
 
 /// The admin port of one node.
 pub(crate) struct NodeAdmin<R: Runtime = Tokio> {
-    pub driver: Driver<R>,
+    pub driver: RoleDriver<R>,
     pub name: String,
     pub peers: PeerLinks<R>,
     pub facts: watch::Receiver<NodeFacts>,

@@ -17,7 +17,7 @@ use revoada_store::{OutcomeUnknown, Unavailable};
 use serde::{Deserialize, Serialize};
 
 use crate::directory::StoredDirectory;
-use crate::driver::Driver;
+use crate::driver::RoleDriver;
 
 /// Returns the digest of the token that opens the API, given the record of its last renewal; or the reason why none does.
 pub type ApiTokenInForce = Arc<dyn Fn(Option<&[u8]>) -> Result<Digest, String> + Send + Sync>;
@@ -38,7 +38,7 @@ struct RenewedApiToken {
 }
 
 /// Replaces the token by the one with this digest, which an operator has created on this node.
-pub(crate) async fn renew<R: Runtime>(driver: &Driver<R>, digest: Digest) -> Result<(), AdminError> {
+pub(crate) async fn renew<R: Runtime>(driver: &RoleDriver<R>, digest: Digest) -> Result<(), AdminError> {
     let holder = driver.me;
     let renewed = serde_json::to_vec(&RenewedApiToken { digest, holder })
         .map_err(|error| Unavailable::because("cannot store the token", error))?;
@@ -49,7 +49,7 @@ pub(crate) async fn renew<R: Runtime>(driver: &Driver<R>, digest: Digest) -> Res
     Ok(())
 }
 
-pub(crate) fn in_force<R: Runtime>(driver: Driver<R>, directory: Arc<StoredDirectory>) -> ApiTokenInForce {
+pub(crate) fn in_force<R: Runtime>(driver: RoleDriver<R>, directory: Arc<StoredDirectory>) -> ApiTokenInForce {
     Arc::new(move |record| {
         let renewed = record.map(serde_json::from_slice::<RenewedApiToken>);
         driver.consensus.read(|state| {

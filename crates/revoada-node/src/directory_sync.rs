@@ -15,11 +15,11 @@ use revoada_mesh::runtime::{PeriodicTimer, Runtime};
 use revoada_mesh::transport::NodeTransport;
 
 use crate::directory::{MemberDirectory, StoredDirectory};
-use crate::driver::Driver;
+use crate::driver::RoleDriver;
 use crate::request_codes::MEMBERS;
 
 /// The leader's, or any replicating node's, answer to a node that knows `since` blocks.
-pub(crate) fn answer<R: Runtime>(driver: &Driver<R>, directory: &StoredDirectory, since: &Bytes) -> Bytes {
+pub(crate) fn answer<R: Runtime>(driver: &RoleDriver<R>, directory: &StoredDirectory, since: &Bytes) -> Bytes {
     let since = since[..].try_into().map_or(0, u64::from_le_bytes);
     let mut changes = MemberDirectory::since(&driver.consensus, since);
     directory.add_newer_declaration(&mut changes);
@@ -30,7 +30,7 @@ pub(crate) fn answer<R: Runtime>(driver: &Driver<R>, directory: &StoredDirectory
 
 /// Keeps the directory up to date while other nodes know more than this one.
 pub(crate) async fn keep<R: Runtime>(
-    driver: Arc<Driver<R>>,
+    driver: Arc<RoleDriver<R>>,
     directory: Arc<StoredDirectory>,
     transport: Arc<NodeTransport<R>>,
 ) {
@@ -103,7 +103,7 @@ struct NewerPeer {
 }
 
 fn newest_peer<R: Runtime>(
-    driver: &Driver<R>,
+    driver: &RoleDriver<R>,
     directory: &StoredDirectory,
     skipped: &BTreeSet<NodeId>,
 ) -> Option<NewerPeer> {
@@ -125,7 +125,7 @@ fn newest_peer<R: Runtime>(
 }
 
 /// Stores changes. Returns false if that fails; the next check tries again.
-async fn store<R: Runtime>(driver: &Driver<R>, directory: &Arc<StoredDirectory>, changes: MemberDirectory) -> bool {
+async fn store<R: Runtime>(driver: &RoleDriver<R>, directory: &Arc<StoredDirectory>, changes: MemberDirectory) -> bool {
     let (stored, me) = (directory.clone(), driver.me);
     match R::blocking(move || stored.update(changes, me)).await {
         Ok(Ok(())) => return true,

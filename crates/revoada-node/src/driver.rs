@@ -61,7 +61,7 @@ pub(crate) struct RequestedRestart<I> {
 }
 
 /// State of the reconciliation loop. Cheap to clone.
-pub(crate) struct Driver<R: Runtime = Tokio> {
+pub(crate) struct RoleDriver<R: Runtime = Tokio> {
     pub me: NodeId,
     /// This node's observation of itself, with the address that it had at its start.
     pub seen: NodeObservation,
@@ -130,7 +130,7 @@ impl<R: Runtime> DirectContacts<R> {
     }
 }
 
-impl<R: Runtime> Clone for Driver<R> {
+impl<R: Runtime> Clone for RoleDriver<R> {
     fn clone(&self) -> Self {
         Self {
             me: self.me,
@@ -199,7 +199,7 @@ pub(crate) enum StepError {
     Slow,
 }
 
-impl<R: Runtime> Driver<R> {
+impl<R: Runtime> RoleDriver<R> {
     /// Runs until its consensus stops.
     pub async fn run(mut self) {
         let cadence = self.cluster_file.declaration().strategy().reconciliation;

@@ -11,7 +11,7 @@ use revoada_core::limits;
 use revoada_mesh::runtime::Runtime;
 use revoada_mesh::transport::{JoinerRequest, NodeConnectError, NodeTransport};
 
-use crate::driver::Driver;
+use crate::driver::RoleDriver;
 use crate::gate::VERSION;
 use crate::joining::admit::{AdmittedNode, CheckedJoiner, admit, closed};
 use crate::joining::message::{JoinAnswer, JoinRefusal, JoinRefusalKind, JoinRequest, JoinedNode, PROTOCOL};
@@ -20,7 +20,7 @@ use crate::untrusted::answer_standing;
 
 /// Answers join requests on the port for other nodes. The handler holds only weak references, because consensus owns the
 /// transport, which owns the handler.
-pub(crate) fn open<R: Runtime>(driver: &Arc<Driver<R>>, transport: &Arc<NodeTransport<R>>) {
+pub(crate) fn open<R: Runtime>(driver: &Arc<RoleDriver<R>>, transport: &Arc<NodeTransport<R>>) {
     let (weak_driver, weak_transport) = (Arc::downgrade(driver), Arc::downgrade(transport));
     transport.set_join_handler(Arc::new(move |request| {
         Box::pin(answer(weak_driver.clone(), weak_transport.clone(), request))
@@ -28,7 +28,7 @@ pub(crate) fn open<R: Runtime>(driver: &Arc<Driver<R>>, transport: &Arc<NodeTran
 }
 
 async fn answer<R: Runtime>(
-    driver: Weak<Driver<R>>,
+    driver: Weak<RoleDriver<R>>,
     transport: Weak<NodeTransport<R>>,
     request: JoinerRequest,
 ) -> Bytes {
@@ -46,7 +46,7 @@ async fn answer<R: Runtime>(
 }
 
 async fn join<R: Runtime>(
-    driver: &Driver<R>,
+    driver: &RoleDriver<R>,
     transport: &NodeTransport<R>,
     joiner: JoinerRequest,
 ) -> Result<JoinedNode, JoinRefusal> {
@@ -125,7 +125,7 @@ async fn join<R: Runtime>(
     Ok(joined(driver, address, admitted))
 }
 
-fn joined<R: Runtime>(driver: &Driver<R>, address: SocketAddr, admitted: AdmittedNode) -> JoinedNode {
+fn joined<R: Runtime>(driver: &RoleDriver<R>, address: SocketAddr, admitted: AdmittedNode) -> JoinedNode {
     JoinedNode {
         name: admitted.name,
         zone: admitted.location.zone,
@@ -151,7 +151,7 @@ fn check_clock(here_ms: u64, there_ms: u64) -> Result<(), String> {
     ))
 }
 
-fn unreachable<R: Runtime>(driver: &Driver<R>, address: SocketAddr, error: &NodeConnectError) -> JoinRefusal {
+fn unreachable<R: Runtime>(driver: &RoleDriver<R>, address: SocketAddr, error: &NodeConnectError) -> JoinRefusal {
     let error = match error {
         NodeConnectError::Unreachable { source, .. } => source.to_string(),
         other => ErrorChain(other).to_string(),
@@ -166,7 +166,7 @@ fn unreachable<R: Runtime>(driver: &Driver<R>, address: SocketAddr, error: &Node
 }
 
 async fn ask_leader<R: Runtime>(
-    driver: &Driver<R>,
+    driver: &RoleDriver<R>,
     joiner: &CheckedJoiner,
 ) -> Result<Option<AdmittedNode>, JoinRefusal> {
     if driver.consensus.view().leads {
@@ -183,7 +183,7 @@ async fn ask_leader<R: Runtime>(
 }
 
 /// The leader's answer to the member that a machine has asked.
-pub(crate) async fn answer_member<R: Runtime>(driver: &Driver<R>, body: &Bytes) -> Bytes {
+pub(crate) async fn answer_member<R: Runtime>(driver: &RoleDriver<R>, body: &Bytes) -> Bytes {
     let answer = match serde_json::from_slice(body) {
         Ok(joiner) => admit(driver, joiner).await,
         Err(error) => Err(JoinRefusal::new(JoinRefusalKind::Denied, error.to_string())),

@@ -36,7 +36,7 @@ use crate::contacts::{self, RememberedAddresses, SeedSource};
 use crate::declaration_in_force::DeclarationInForce;
 use crate::directory::StoredDirectory;
 use crate::directory_sync;
-use crate::driver::{self, DirectContacts, Driver};
+use crate::driver::{self, DirectContacts, RoleDriver};
 use crate::events::StoredEvents;
 use crate::features::NodeFeatures;
 use crate::gate::NodeGate;
@@ -312,7 +312,7 @@ impl<R: Runtime> ClusterMember<R> {
         let declaration = self.cluster_file.declaration();
         let direct_contacts: Arc<Mutex<DirectContacts<R>>> = Arc::default();
         let (stop, stop_request) = watch::channel(None);
-        let driver = Driver {
+        let driver = RoleDriver {
             me: self.key.id(),
             seen: driver::itself(self.address.get(), &dependencies.facts, (self.clock_ms)()),
             address: self.address.clone(),

@@ -12,7 +12,7 @@ use revoada_core::roles::MemberLiveness;
 use revoada_mesh::runtime::Runtime;
 
 use crate::admin::{NodeAdmin, StatusReadings};
-use crate::driver::Driver;
+use crate::driver::RoleDriver;
 use crate::hooks::BackupMetrics;
 
 /// Returns true if gossip reports a live leader from which this node receives no log entries, or a log that this node has
@@ -26,7 +26,7 @@ fn is_left_out<R: Runtime>(admin: &NodeAdmin<R>) -> bool {
 }
 
 /// The text of `/metrics`.
-pub(crate) fn text<R: Runtime>(driver: &Driver<R>, admin: &Arc<NodeAdmin<R>>) -> String {
+pub(crate) fn text<R: Runtime>(driver: &RoleDriver<R>, admin: &Arc<NodeAdmin<R>>) -> String {
     let mut registry = Registry::default();
     let mut gauge = |name: &str, help: &str, value: u64| {
         let gauge: Gauge = Gauge::default();
@@ -144,7 +144,7 @@ pub(crate) fn text<R: Runtime>(driver: &Driver<R>, admin: &Arc<NodeAdmin<R>>) ->
     let alive = Family::<Vec<(String, String)>, Gauge>::default();
     let lag = Family::<Vec<(String, String)>, Gauge>::default();
     let unanswered = Family::<Vec<(String, String)>, Gauge>::default();
-    let on_their_way = driver.consensus.on_their_way();
+    let bytes_in_flight = driver.consensus.bytes_in_flight();
     for node in nodes {
         let labels = vec![
             ("node".to_owned(), node.name.clone()),
@@ -157,7 +157,7 @@ pub(crate) fn text<R: Runtime>(driver: &Driver<R>, admin: &Arc<NodeAdmin<R>>) ->
             lag.get_or_create(&labels)
                 .set(i64::try_from(node.lag).unwrap_or(i64::MAX));
         }
-        let bytes = on_their_way.get(&node.id).copied().unwrap_or_default();
+        let bytes = bytes_in_flight.get(&node.id).copied().unwrap_or_default();
         unanswered
             .get_or_create(&labels)
             .set(i64::try_from(bytes).unwrap_or(i64::MAX));

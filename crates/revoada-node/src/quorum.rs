@@ -9,11 +9,11 @@ use revoada_core::limits;
 use revoada_core::roles::MemberLiveness;
 use revoada_mesh::runtime::{Instant as _, InstantOf, Runtime, elapsed};
 
-use crate::driver::Driver;
+use crate::driver::RoleDriver;
 
 /// Returns the voters that do not answer now although gossip does not report them as dead yet: the failure detector takes
 /// a moment to notice that a node was killed.
-pub(crate) async fn silent_voters<R: Runtime>(driver: &Driver<R>) -> BTreeSet<NodeId> {
+pub(crate) async fn silent_voters<R: Runtime>(driver: &RoleDriver<R>) -> BTreeSet<NodeId> {
     let limit = driver.probe_limit();
     let voters = driver.consensus.view().voters;
     let expected: Vec<NodeId> = {
@@ -33,7 +33,7 @@ pub(crate) async fn silent_voters<R: Runtime>(driver: &Driver<R>) -> BTreeSet<No
 
 /// Returns the reason why nothing can be committed now, if too many voters do not answer. A request that is written to
 /// the log nevertheless would take effect when they are back, to the surprise of its operator.
-pub(crate) async fn lacks_quorum<R: Runtime>(driver: &Driver<R>) -> Option<String> {
+pub(crate) async fn lacks_quorum<R: Runtime>(driver: &RoleDriver<R>) -> Option<String> {
     let began = InstantOf::<R>::now();
     loop {
         let why = lacks_quorum_now(driver).await?;
@@ -45,7 +45,7 @@ pub(crate) async fn lacks_quorum<R: Runtime>(driver: &Driver<R>) -> Option<Strin
     }
 }
 
-async fn lacks_quorum_now<R: Runtime>(driver: &Driver<R>) -> Option<String> {
+async fn lacks_quorum_now<R: Runtime>(driver: &RoleDriver<R>) -> Option<String> {
     let mut missing = silent_voters(driver).await;
     let voters = driver.consensus.view().voters;
     let view = driver.view.borrow();

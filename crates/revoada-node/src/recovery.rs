@@ -8,11 +8,11 @@ use revoada_core::machine::ClusterCommand;
 use revoada_core::{FeatureLevel, limits};
 use revoada_mesh::runtime::Runtime;
 
-use crate::driver::Driver;
+use crate::driver::RoleDriver;
 use crate::features::NodeFeatures;
 
 /// Declares the present declaration once more. Other nodes may have a later one, of a part of the log that is lost.
-async fn declare_again<R: Runtime>(driver: &Driver<R>) -> bool {
+async fn declare_again<R: Runtime>(driver: &RoleDriver<R>) -> bool {
     let (level, digest) = driver
         .consensus
         .read(|state| (state.feature_level(), state.declaration_digest()));
@@ -30,7 +30,7 @@ async fn declare_again<R: Runtime>(driver: &Driver<R>) -> bool {
 }
 
 /// Waits until this node leads alone, and then demotes all other control-plane nodes, with the operator's reason.
-pub(crate) async fn record<R: Runtime>(driver: Driver<R>, reason: String, features: NodeFeatures) {
+pub(crate) async fn record<R: Runtime>(driver: RoleDriver<R>, reason: String, features: NodeFeatures) {
     loop {
         R::sleep(Duration::from_millis(limits::BOOTSTRAP_PAUSE_MS)).await;
         // Its state is behind its log at first.

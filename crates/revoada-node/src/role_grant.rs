@@ -12,7 +12,7 @@ use revoada_mesh::runtime::{Instant as _, InstantOf, Runtime};
 use revoada_store::admin::RoleRequest;
 use serde::{Deserialize, Serialize};
 
-use crate::driver::{Driver, GrantError, StepError};
+use crate::driver::{GrantError, RoleDriver, StepError};
 use crate::quorum::lacks_quorum;
 
 /// The leader's answer to a request, as sent between nodes.
@@ -45,7 +45,7 @@ impl From<&ProposeError> for RefusalKind {
 }
 
 pub(crate) async fn grant<R: Runtime>(
-    driver: &Driver<R>,
+    driver: &RoleDriver<R>,
     node: NodeId,
     role_request: RoleRequest,
     user: Option<String>,
@@ -108,7 +108,7 @@ pub(crate) async fn grant<R: Runtime>(
 }
 
 /// Commits the removal of a member on the leader. The error is the reason why it is refused.
-pub(crate) async fn remove_member<R: Runtime>(driver: &Driver<R>, node: NodeId, user: &str) -> Result<(), String> {
+pub(crate) async fn remove_member<R: Runtime>(driver: &RoleDriver<R>, node: NodeId, user: &str) -> Result<(), String> {
     match Box::pin(grant(driver, node, RoleRequest::Remove, Some(user.to_owned()))).await {
         RoleRequestAnswer::Granted(_) | RoleRequestAnswer::Already(_) => Ok(()),
         RoleRequestAnswer::Refused { why, .. } => Err(why),

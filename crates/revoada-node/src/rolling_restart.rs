@@ -23,14 +23,14 @@ use revoada_mesh::membership::GossipPeer;
 use revoada_mesh::runtime::{Instant as _, InstantOf, Runtime, elapsed};
 
 use crate::directory::NamedMember;
-use crate::driver::{Driver, RequestedRestart};
+use crate::driver::{RequestedRestart, RoleDriver};
 use crate::hooks::StopReason;
 use crate::request_codes::RESTART;
 
 /// The body of the request to forget a refusal instead of restarting.
 pub(crate) const AGAIN: &[u8] = b"again";
 
-impl<R: Runtime> Driver<R> {
+impl<R: Runtime> RoleDriver<R> {
     /// Restarts the services of this node, if it runs with an older declaration. If it cannot start with the newest one, it
     /// refuses that before it closes anything.
     pub async fn restarts_itself(&self) {

@@ -17,7 +17,7 @@ use revoada_mesh::runtime::{Runtime, Tokio, elapsed};
 use revoada_store::{GroupChange, GroupChangeError};
 use serde::{Deserialize, Serialize};
 
-use crate::driver::Driver;
+use crate::driver::RoleDriver;
 use crate::member_ids::number;
 use crate::request_codes::ROSTER;
 
@@ -38,7 +38,7 @@ pub struct RosterChangeRequest {
 pub type RosterChangeResult = Result<u64, GroupChangeError>;
 
 /// Access of a member's host to the member list.
-pub struct RosterAccess<R: Runtime = Tokio>(pub(crate) Driver<R>);
+pub struct RosterAccess<R: Runtime = Tokio>(pub(crate) RoleDriver<R>);
 
 /// Sends a change to the leader, and returns when its result is applied here.
 pub async fn ask<R: Runtime>(access: &RosterAccess<R>, ask: RosterChangeRequest) -> RosterChangeResult {
@@ -61,7 +61,7 @@ pub async fn ask<R: Runtime>(access: &RosterAccess<R>, ask: RosterChangeRequest)
 }
 
 /// Decides about a change on the leader, and commits it.
-pub(crate) async fn decide<R: Runtime>(driver: &Driver<R>, ask: RosterChangeRequest) -> RosterChangeResult {
+pub(crate) async fn decide<R: Runtime>(driver: &RoleDriver<R>, ask: RosterChangeRequest) -> RosterChangeResult {
     if !driver.declaration().topology_ref().has_roster() {
         return Err(GroupChangeError::NotByClients);
     }
@@ -125,7 +125,7 @@ fn rehearse(roster: &Roster, change: &RosterChange) -> Result<(), GroupChangeErr
 
 /// The leader's view of the members.
 struct MemberHealthView<'a, R: Runtime> {
-    driver: &'a Driver<R>,
+    driver: &'a RoleDriver<R>,
     roster: &'a Roster,
 }
 

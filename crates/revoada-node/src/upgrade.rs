@@ -21,7 +21,7 @@ use revoada_store::admin::{OutdatedNode, UpgradeFinished, UpgradeStatus};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use crate::driver::Driver;
+use crate::driver::RoleDriver;
 
 /// The program that a member runs or ran last.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -77,12 +77,12 @@ fn key_of(node: &NodeId) -> Bytes {
     [space::ANNOUNCED_LEVELS, node.as_bytes()].concat().into()
 }
 
-fn is_finished<R: Runtime>(driver: &Driver<R>, state: &ReplicatedState) -> bool {
+fn is_finished<R: Runtime>(driver: &RoleDriver<R>, state: &ReplicatedState) -> bool {
     state.feature_level() >= driver.supports
 }
 
 /// Commits what this node announces, and what it sees that others run, until the cluster has the newest level.
-pub(crate) async fn announce<R: Runtime>(driver: Driver<R>, mine: watch::Receiver<NodeFacts>) {
+pub(crate) async fn announce<R: Runtime>(driver: RoleDriver<R>, mine: watch::Receiver<NodeFacts>) {
     if driver.consensus.read(|state| is_finished(&driver, state)) {
         return;
     }
@@ -145,7 +145,7 @@ pub(crate) fn last_version(state: &ReplicatedState, node: &NodeId) -> Option<Str
 }
 
 /// The upgrade that is under way, as this node sees it; none where the cluster has the newest level.
-pub(crate) fn status<R: Runtime>(driver: &Driver<R>) -> Option<UpgradeStatus> {
+pub(crate) fn status<R: Runtime>(driver: &RoleDriver<R>) -> Option<UpgradeStatus> {
     let view = driver.view.borrow().clone();
     driver.consensus.read(|state| {
         if is_finished(driver, state) {
@@ -218,7 +218,7 @@ pub(crate) fn waiting(status: &UpgradeStatus) -> Option<String> {
 }
 
 /// Raises the level of the cluster to the newest, where every member supports it.
-pub(crate) async fn raise<R: Runtime>(driver: &Driver<R>) -> Result<UpgradeFinished, RaiseError> {
+pub(crate) async fn raise<R: Runtime>(driver: &RoleDriver<R>) -> Result<UpgradeFinished, RaiseError> {
     let level = driver.supports.number();
     let Some(status) = status(driver) else {
         return Ok(UpgradeFinished { level, changed: false });

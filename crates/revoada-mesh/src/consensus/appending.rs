@@ -32,27 +32,27 @@ use crate::transport::link::{LinkCallError, LinkStream};
 /// Bytes of appends in flight to each node: sent and not answered yet. They are the memory that slow followers cost
 /// this node. Clones share the counts.
 #[derive(Debug, Clone, Default)]
-pub struct OnTheirWay(Arc<parking_lot::Mutex<BTreeMap<NodeId, usize>>>);
+pub struct AppendBytesInFlight(Arc<parking_lot::Mutex<BTreeMap<NodeId, usize>>>);
 
-impl OnTheirWay {
+impl AppendBytesInFlight {
     /// Returns the bytes by node, without the nodes that have none in flight.
     pub fn bytes(&self) -> BTreeMap<NodeId, usize> {
         self.0.lock().clone()
     }
 }
 
-/// One stream's share of [`OnTheirWay`], subtracted from it on drop.
-pub(super) struct InFlight {
+/// One stream's share of [`AppendBytesInFlight`], subtracted from it on drop.
+pub(super) struct UnansweredAppends {
     /// Size of each append in bytes, the oldest first.
     appends: VecDeque<usize>,
     bytes: usize,
     target: NodeId,
-    all: OnTheirWay,
+    all: AppendBytesInFlight,
 }
 
-impl InFlight {
+impl UnansweredAppends {
     /// Makes an empty share.
-    pub fn new(target: NodeId, all: OnTheirWay) -> Self {
+    pub fn new(target: NodeId, all: AppendBytesInFlight) -> Self {
         Self {
             appends: VecDeque::new(),
             bytes: 0,
@@ -93,7 +93,7 @@ impl InFlight {
     }
 }
 
-impl Drop for InFlight {
+impl Drop for UnansweredAppends {
     fn drop(&mut self) {
         self.forget(self.bytes);
     }
@@ -104,7 +104,7 @@ pub(super) struct AppendStreamParts<R: Runtime, S> {
     /// The requests from openraft.
     pub input: S,
     /// Requests that were sent and not answered yet.
-    pub in_flight: InFlight,
+    pub in_flight: UnansweredAppends,
     /// The stream to the follower.
     pub stream: LinkStream<R>,
     /// The follower.

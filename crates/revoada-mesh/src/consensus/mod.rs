@@ -69,7 +69,7 @@ use crate::log::{LogEngine, LogOpenError, OpenedRaftLog, RaftLogOptions, Recover
 use crate::runtime::{InstantOf, Runtime, Tokio, WatchedValue, elapsed, wait_until};
 use crate::transport::ConnectionHandler;
 use crate::transport::link::LinkCallError;
-use appending::OnTheirWay;
+use appending::AppendBytesInFlight;
 use checkpoint::{CheckpointFolder, OpenedCheckpoints};
 use checkpoint_schedule::CheckpointKeeper;
 use epochs::EpochGuard;
@@ -199,7 +199,7 @@ pub struct SharedConsensus<R: Runtime> {
     proposer: Proposer,
     reads: LinearizableReads<R>,
     peers: PeerLinks<R>,
-    on_their_way: OnTheirWay,
+    bytes_in_flight: AppendBytesInFlight,
     renewals: Arc<UncommittedRenewals>,
     names: Arc<BTreeMap<NodeId, String>>,
     declaration: Arc<str>,
@@ -323,8 +323,8 @@ impl<R: Runtime> OpenedConsensus<R> {
                 .validate()
                 .map_err(|error| refused(ErrorChain(&error).to_string()))?,
         );
-        let on_their_way = OnTheirWay::default();
-        let network = RaftPeerNetwork::new(config.id, peers.clone(), on_their_way.clone(), seats.clone());
+        let bytes_in_flight = AppendBytesInFlight::default();
+        let network = RaftPeerNetwork::new(config.id, peers.clone(), bytes_in_flight.clone(), seats.clone());
         let shared = self.machine.shared().clone();
         let raft = Raft::<R>::new(config.id, raft_config, network, self.log.clone(), self.machine)
             .await
@@ -350,7 +350,7 @@ impl<R: Runtime> OpenedConsensus<R> {
             heartbeat: config.heartbeat,
             reads: LinearizableReads::start(raft.clone(), peers.clone(), config.id, shared.clone(), uptime),
             peers,
-            on_their_way,
+            bytes_in_flight,
             renewals: Arc::default(),
             answering: forward::ForwardedAnswers::default(),
             declaration: config.cluster_file.first_declaration().canonical_json().into(),
@@ -520,8 +520,8 @@ impl<R: Runtime> Consensus<R> {
     }
 
     /// Returns the bytes of appends in flight to each other node; nodes that owe no answer are omitted.
-    pub fn on_their_way(&self) -> BTreeMap<NodeId, usize> {
-        self.on_their_way.bytes()
+    pub fn bytes_in_flight(&self) -> BTreeMap<NodeId, usize> {
+        self.bytes_in_flight.bytes()
     }
 
     /// Returns the current term; cheaper than [`Consensus::view`].

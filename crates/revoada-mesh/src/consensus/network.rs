@@ -30,7 +30,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use super::appending::{AppendStream, AppendStreamParts, InFlight, OnTheirWay};
+use super::appending::{AppendBytesInFlight, AppendStream, AppendStreamParts, UnansweredAppends};
 use super::checkpoint::{CheckpointFile, CheckpointFileError, CheckpointFolder};
 use super::epochs::EpochGuard;
 use super::peers::{LinkError, LinkLane, PeerLinks};
@@ -112,18 +112,18 @@ pub(super) fn failed<R: Runtime>(error: LinkCallError) -> RpcError<R> {
 pub struct RaftPeerNetwork<R: Runtime> {
     id: NodeId,
     peers: PeerLinks<R>,
-    on_their_way: OnTheirWay,
+    bytes_in_flight: AppendBytesInFlight,
     seats: Arc<VoterSeats>,
 }
 
 impl<R: Runtime> RaftPeerNetwork<R> {
     /// Makes the network of node `id`. It counts the bytes in flight, and ignores votes and acknowledgements from disks
     /// that do not count in `seats`.
-    pub fn new(id: NodeId, peers: PeerLinks<R>, on_their_way: OnTheirWay, seats: Arc<VoterSeats>) -> Self {
+    pub fn new(id: NodeId, peers: PeerLinks<R>, bytes_in_flight: AppendBytesInFlight, seats: Arc<VoterSeats>) -> Self {
         Self {
             id,
             peers,
-            on_their_way,
+            bytes_in_flight,
             seats,
         }
     }
@@ -134,7 +134,7 @@ impl<R: Runtime> RaftPeerNetwork<R> {
             target,
             lane,
             peers: self.peers.clone(),
-            on_their_way: self.on_their_way.clone(),
+            bytes_in_flight: self.bytes_in_flight.clone(),
             seats: self.seats.clone(),
         }
     }
@@ -162,7 +162,7 @@ pub struct RaftPeerClient<R: Runtime> {
     target: NodeId,
     lane: LinkLane,
     peers: PeerLinks<R>,
-    on_their_way: OnTheirWay,
+    bytes_in_flight: AppendBytesInFlight,
     seats: Arc<VoterSeats>,
 }
 
@@ -337,7 +337,7 @@ impl<R: Runtime> RaftNetworkV2<RaftTypes<R>> for RaftPeerClient<R> {
             };
             let appending = AppendStream::new(AppendStreamParts {
                 input: futures::stream::iter([first]).chain(input),
-                in_flight: InFlight::new(self.target, self.on_their_way.clone()),
+                in_flight: UnansweredAppends::new(self.target, self.bytes_in_flight.clone()),
                 stream,
                 target: self.target,
                 called,

@@ -16,7 +16,7 @@ use revoada_store::admin::AdminError;
 use revoada_store::admin::declaring::{DeclarationRequest, PlannedDeclaration};
 
 use super::{NodeAdmin, forwarding};
-use crate::driver::Driver;
+use crate::driver::RoleDriver;
 use crate::refusal::LeaderRefusal;
 use crate::request_codes::DECLARE;
 
@@ -26,7 +26,7 @@ const PAIR_AND_WITNESS: usize = 3;
 type DeclarationAnswer = Result<PlannedDeclaration, LeaderRefusal>;
 
 /// Returns the reason why the declaration of this cluster cannot change, if there is one.
-fn closed<R: Runtime>(driver: &Driver<R>) -> Option<LeaderRefusal> {
+fn closed<R: Runtime>(driver: &RoleDriver<R>) -> Option<LeaderRefusal> {
     if driver.declaration().topology_ref().has_roster() {
         let why = "etcd clients manage the members of this cluster: use `etcdctl member`";
         return Some(LeaderRefusal::new(ErrorKind::Unsupported, why));
@@ -91,7 +91,7 @@ fn compare(
 
 /// Plans the change to the next declaration, and the role changes that follow from it and from the planned nodes.
 fn prepare<R: Runtime>(
-    driver: &Driver<R>,
+    driver: &RoleDriver<R>,
     next: &ClusterDeclaration,
     planned: &PlannedNodes,
     now_ms: u64,
@@ -155,7 +155,7 @@ fn prepare<R: Runtime>(
 }
 
 /// Decides on the leader.
-async fn decide<R: Runtime>(driver: &Driver<R>, request: DeclarationRequest) -> DeclarationAnswer {
+async fn decide<R: Runtime>(driver: &RoleDriver<R>, request: DeclarationRequest) -> DeclarationAnswer {
     let unavailable = |why: String| LeaderRefusal::new(ErrorKind::Unavailable, why);
     // No plan is half done with the declaration before.
     let acting = driver.acting.lock().await;
@@ -190,7 +190,7 @@ async fn decide<R: Runtime>(driver: &Driver<R>, request: DeclarationRequest) -> 
 }
 
 /// The leader's answer to another node.
-pub(super) async fn answer<R: Runtime>(driver: &Driver<R>, body: &Bytes) -> Bytes {
+pub(super) async fn answer<R: Runtime>(driver: &RoleDriver<R>, body: &Bytes) -> Bytes {
     forwarding::respond(body, |request| decide(driver, request)).await
 }
 

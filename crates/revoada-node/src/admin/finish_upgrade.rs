@@ -6,7 +6,7 @@ use revoada_store::admin::{AdminError, UpgradeFinished};
 use serde::{Deserialize, Serialize};
 
 use super::{NodeAdmin, refused};
-use crate::driver::Driver;
+use crate::driver::RoleDriver;
 use crate::request_codes::FINISH_UPGRADE;
 use crate::role_grant::RefusalKind;
 use crate::upgrade::{self, RaiseError};
@@ -22,7 +22,7 @@ enum FinishUpgradeAnswer {
 }
 
 /// Raises the level where this node leads.
-async fn finish_here<R: Runtime>(driver: &Driver<R>) -> FinishUpgradeAnswer {
+async fn finish_here<R: Runtime>(driver: &RoleDriver<R>) -> FinishUpgradeAnswer {
     let refused = |kind, why| FinishUpgradeAnswer::Refused { kind, why };
     if !driver.consensus.view().leads {
         return refused(RefusalKind::Unavailable, "this node is no longer the leader".to_owned());
@@ -36,7 +36,7 @@ async fn finish_here<R: Runtime>(driver: &Driver<R>) -> FinishUpgradeAnswer {
 }
 
 /// Names the nodes that the upgrade waits for, in place of a leader that is one of them and does not know the request.
-fn refusal_for_old_leader<R: Runtime>(driver: &Driver<R>) -> FinishUpgradeAnswer {
+fn refusal_for_old_leader<R: Runtime>(driver: &RoleDriver<R>) -> FinishUpgradeAnswer {
     let waiting = upgrade::status(driver).and_then(|status| upgrade::waiting(&status));
     FinishUpgradeAnswer::Refused {
         kind: RefusalKind::Refused,
@@ -45,7 +45,7 @@ fn refusal_for_old_leader<R: Runtime>(driver: &Driver<R>) -> FinishUpgradeAnswer
 }
 
 /// The leader's answer to another node.
-pub(super) async fn answer<R: Runtime>(driver: &Driver<R>) -> Bytes {
+pub(super) async fn answer<R: Runtime>(driver: &RoleDriver<R>) -> Bytes {
     let answer = finish_here(driver).await;
     serde_json::to_vec(&answer)
         .expect("an answer has string keys only")

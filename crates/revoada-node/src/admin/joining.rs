@@ -9,7 +9,7 @@ use revoada_store::admin::joining::{JoinPermitRequest, PermittedJoin};
 use serde::{Deserialize, Serialize};
 
 use super::{NodeAdmin, forwarding};
-use crate::driver::Driver;
+use crate::driver::RoleDriver;
 use crate::joining::admit;
 use crate::refusal::LeaderRefusal;
 use crate::request_codes::PERMIT;
@@ -29,7 +29,7 @@ pub(super) enum PermitQuery {
 /// The leader's answer; nothing was created if a permit was revoked.
 type PermitAnswer = Result<Option<PermittedJoin>, LeaderRefusal>;
 
-async fn decide<R: Runtime>(driver: &Driver<R>, query: PermitQuery) -> PermitAnswer {
+async fn decide<R: Runtime>(driver: &RoleDriver<R>, query: PermitQuery) -> PermitAnswer {
     match query {
         PermitQuery::Create(request) => admit::permit(driver, request, None).await.map(Some),
         PermitQuery::CreateAs { request, user } => admit::permit(driver, request, Some(user)).await.map(Some),
@@ -38,7 +38,7 @@ async fn decide<R: Runtime>(driver: &Driver<R>, query: PermitQuery) -> PermitAns
 }
 
 /// The leader's answer to another node.
-pub(super) async fn answer<R: Runtime>(driver: &Driver<R>, body: &Bytes) -> Bytes {
+pub(super) async fn answer<R: Runtime>(driver: &RoleDriver<R>, body: &Bytes) -> Bytes {
     forwarding::respond(body, |query| decide(driver, query)).await
 }
 

@@ -27,7 +27,7 @@ use serde::{Deserialize, Serialize};
 use super::message::{JoinRefusal, JoinRefusalKind};
 use super::shared_permit;
 use crate::directory::{MemberContacts, MemberDirectory};
-use crate::driver::Driver;
+use crate::driver::RoleDriver;
 use crate::quorum::lacks_quorum;
 use crate::refusal::LeaderRefusal;
 
@@ -67,7 +67,7 @@ pub(crate) struct AdmittedNode {
 pub(crate) const NOT_LEADING: &str = "this node is no longer the leader: try again";
 
 /// Returns the reason why no machine can join this cluster, if there is one.
-pub(crate) fn closed<R: Runtime>(driver: &Driver<R>) -> Option<LeaderRefusal> {
+pub(crate) fn closed<R: Runtime>(driver: &RoleDriver<R>) -> Option<LeaderRefusal> {
     if driver.declaration().topology_ref().has_roster() {
         let why = "etcd clients manage the members of this cluster: use `etcdctl member add`";
         return Some(LeaderRefusal::new(ErrorKind::Unsupported, why));
@@ -89,7 +89,7 @@ pub(crate) fn closed<R: Runtime>(driver: &Driver<R>) -> Option<LeaderRefusal> {
 
 /// Returns the backend if each node opens a store of its own. Several initial members start only if the program that embeds
 /// them gives them one store.
-pub(crate) fn single_node_backend<R: Runtime>(driver: &Driver<R>) -> Option<BackendKind> {
+pub(crate) fn single_node_backend<R: Runtime>(driver: &RoleDriver<R>) -> Option<BackendKind> {
     let backend = driver.cluster_file.declaration().backend().kind();
     let is_shared = driver.cluster_file.initial_members().len() > 1;
     (matches!(backend, BackendKind::Memory | BackendKind::Folder) && !is_shared).then_some(backend)
@@ -103,7 +103,7 @@ pub(crate) fn find<'a>(roles: &'a Roles, node: &str) -> Result<&'a NodeRecord, L
 }
 
 /// Refuses to replace a node that is not known to be dead. A new leader does not know that of nodes it has not seen.
-fn refuse_living<R: Runtime>(driver: &Driver<R>, record: &NodeRecord) -> Result<(), LeaderRefusal> {
+fn refuse_living<R: Runtime>(driver: &RoleDriver<R>, record: &NodeRecord) -> Result<(), LeaderRefusal> {
     let seen = driver.view.borrow().get(&record.id).map(|peer| peer.membership);
     let seen = seen.or_else(|| (record.id == driver.me).then_some(MemberLiveness::Alive));
     let name = &record.name;
@@ -145,7 +145,7 @@ fn refuse_taken(roles: &Roles, name: &str) -> Result<(), LeaderRefusal> {
 
 /// Creates a permit on the leader.
 pub(crate) async fn permit<R: Runtime>(
-    driver: &Driver<R>,
+    driver: &RoleDriver<R>,
     request: JoinPermitRequest,
     created_by: Option<String>,
 ) -> Result<PermittedJoin, LeaderRefusal> {
@@ -231,7 +231,7 @@ pub(crate) async fn permit<R: Runtime>(
 }
 
 /// Deletes the permit whose id begins with `id`, on the leader.
-pub(crate) async fn revoke<R: Runtime>(driver: &Driver<R>, id: &str) -> Result<(), LeaderRefusal> {
+pub(crate) async fn revoke<R: Runtime>(driver: &RoleDriver<R>, id: &str) -> Result<(), LeaderRefusal> {
     let key = driver.consensus.read(|state| permit_by_id(state, id))?;
     match driver.consensus.read(|state| state.untrusted().permit(&key).is_some()) {
         true => shared_permit::commit(driver, UntrustedChange::Revoke { key, removal: None }).await,
@@ -258,7 +258,7 @@ pub(crate) fn permit_by_id(state: &ReplicatedState, id: &str) -> Result<NodeId, 
 }
 
 /// Commits a command. A leader whose machine is busy may be unable to confirm its leadership for a moment.
-pub(crate) async fn commit<R: Runtime>(driver: &Driver<R>, command: ClusterCommand) -> Result<(), LeaderRefusal> {
+pub(crate) async fn commit<R: Runtime>(driver: &RoleDriver<R>, command: ClusterCommand) -> Result<(), LeaderRefusal> {
     let began = InstantOf::<R>::now();
     loop {
         let proposed = driver.consensus.propose(command.clone()).await;
@@ -315,7 +315,7 @@ fn status(roles: &Roles, permit: &JoinPermit, now_ms: u64) -> JoinPermitStatus {
 }
 
 /// Returns living members with their addresses: this node first, then voters.
-fn contacts<R: Runtime>(driver: &Driver<R>, max: usize) -> Vec<JoinContact> {
+fn contacts<R: Runtime>(driver: &RoleDriver<R>, max: usize) -> Vec<JoinContact> {
     let voters = driver.consensus.view().voters.clone();
     let view = driver.view.borrow();
     let alive = view.iter().filter(|(_, peer)| peer.membership == MemberLiveness::Alive);
@@ -331,7 +331,7 @@ fn contacts<R: Runtime>(driver: &Driver<R>, max: usize) -> Vec<JoinContact> {
 /// Adds a machine on the leader. A machine that has joined before gets the same answer again. Returns nothing for one that
 /// may join and was not reached yet.
 pub(crate) async fn admit<R: Runtime>(
-    driver: &Driver<R>,
+    driver: &RoleDriver<R>,
     joiner: CheckedJoiner,
 ) -> Result<Option<AdmittedNode>, JoinRefusal> {
     let later = |why: &dyn std::fmt::Display| JoinRefusal::new(JoinRefusalKind::Later, why.to_string());
@@ -455,7 +455,7 @@ pub(crate) async fn admit<R: Runtime>(
 }
 
 /// Returns the address of the node that has the key of this machine, if it is another machine and answers.
-async fn runs_elsewhere<R: Runtime>(driver: &Driver<R>, joiner: &CheckedJoiner) -> Option<SocketAddr> {
+async fn runs_elsewhere<R: Runtime>(driver: &RoleDriver<R>, joiner: &CheckedJoiner) -> Option<SocketAddr> {
     let node = joiner.node;
     if node == driver.me {
         return Some(driver.address.get());
@@ -469,7 +469,7 @@ async fn runs_elsewhere<R: Runtime>(driver: &Driver<R>, joiner: &CheckedJoiner) 
     matches!(answer, Ok(Ok(_))).then_some(address)
 }
 
-fn admitted<R: Runtime>(driver: &Driver<R>, record: &NodeRecord) -> AdmittedNode {
+fn admitted<R: Runtime>(driver: &RoleDriver<R>, record: &NodeRecord) -> AdmittedNode {
     AdmittedNode {
         name: record.name.clone(),
         location: record.location.clone(),
@@ -480,7 +480,7 @@ fn admitted<R: Runtime>(driver: &Driver<R>, record: &NodeRecord) -> AdmittedNode
 }
 
 /// Returns the addresses of living members for a machine that joins.
-pub(crate) fn seeds<R: Runtime>(driver: &Driver<R>, node: &NodeId) -> Vec<SocketAddr> {
+pub(crate) fn seeds<R: Runtime>(driver: &RoleDriver<R>, node: &NodeId) -> Vec<SocketAddr> {
     let others = contacts(driver, SEEDS_MAX)
         .into_iter()
         .filter(|contact| contact.id != *node);
@@ -518,7 +518,7 @@ fn removal(record: &NodeRecord, successor: &str, user: Option<&str>) -> Vec<Tran
 
 /// Seals transitions as the next blocks of the chain.
 pub(crate) fn seal<R: Runtime>(
-    driver: &Driver<R>,
+    driver: &RoleDriver<R>,
     transitions: Vec<Transition>,
     term: u64,
     time_ms: u64,

@@ -16,11 +16,11 @@ use revoada_store::admin::joining::{JoinPermitRequest, JoinPermitState, JoinPerm
 use super::admit::{self, AdmittedNode, CheckedJoiner};
 use super::message::{JoinRefusal, JoinRefusalKind};
 use crate::directory::{MemberContacts, MemberDirectory};
-use crate::driver::Driver;
+use crate::driver::RoleDriver;
 use crate::refusal::LeaderRefusal;
 
 /// Returns the reason why no machine can join this cluster as an untrusted node, if there is one.
-fn closed<R: Runtime>(driver: &Driver<R>) -> Option<LeaderRefusal> {
+fn closed<R: Runtime>(driver: &RoleDriver<R>) -> Option<LeaderRefusal> {
     if driver.declaration().face().kind() != FaceKind::Nomad {
         let why = "untrusted nodes only run jobs, and this cluster does not declare the Nomad API: create one token for \
                    each machine, without --uses";
@@ -34,13 +34,13 @@ pub(crate) fn unfinished_upgrade() -> LeaderRefusal {
     LeaderRefusal::new(ErrorKind::Conflict, why)
 }
 
-pub(crate) async fn commit<R: Runtime>(driver: &Driver<R>, change: UntrustedChange) -> Result<(), LeaderRefusal> {
+pub(crate) async fn commit<R: Runtime>(driver: &RoleDriver<R>, change: UntrustedChange) -> Result<(), LeaderRefusal> {
     admit::commit(driver, ClusterCommand::Untrusted(Box::new(change))).await
 }
 
 /// Creates a permit for `uses_max` machines.
 pub(crate) async fn permit<R: Runtime>(
-    driver: &Driver<R>,
+    driver: &RoleDriver<R>,
     request: JoinPermitRequest,
     uses_max: u32,
     ttl: Duration,
@@ -106,7 +106,7 @@ pub(crate) fn is_for_work(state: &ReplicatedState, joiner: &CheckedJoiner) -> bo
 
 /// Adds a machine as an untrusted node; see [`admit::admit`], which holds the lock.
 pub(crate) async fn admit<R: Runtime>(
-    driver: &Driver<R>,
+    driver: &RoleDriver<R>,
     joiner: CheckedJoiner,
 ) -> Result<Option<AdmittedNode>, JoinRefusal> {
     let denied = |why: &dyn std::fmt::Display| JoinRefusal::new(JoinRefusalKind::Denied, why.to_string());
@@ -156,7 +156,7 @@ pub(crate) async fn admit<R: Runtime>(
     Ok(Some(admitted(driver, &record)))
 }
 
-fn admitted<R: Runtime>(driver: &Driver<R>, record: &UntrustedRecord) -> AdmittedNode {
+fn admitted<R: Runtime>(driver: &RoleDriver<R>, record: &UntrustedRecord) -> AdmittedNode {
     AdmittedNode {
         name: record.name.clone(),
         location: record.location.clone(),
@@ -168,7 +168,7 @@ fn admitted<R: Runtime>(driver: &Driver<R>, record: &UntrustedRecord) -> Admitte
 
 impl MemberContacts {
     /// Returns the ways to the members that this node knows.
-    pub(crate) fn of<R: Runtime>(driver: &Driver<R>, book: &AddressBook) -> Self {
+    pub(crate) fn of<R: Runtime>(driver: &RoleDriver<R>, book: &AddressBook) -> Self {
         let raft = driver.consensus.view();
         let mut addresses = book.addresses_of(|_| true);
         addresses.insert(driver.me, driver.own_address());

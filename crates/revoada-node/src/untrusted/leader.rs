@@ -14,7 +14,7 @@ use revoada_store::admin::untrusted::{RevokedWithNodes, TrustedNode};
 use revoada_store::admin::{GrantedRoleRequest, RoleRequest};
 use serde::{Deserialize, Serialize};
 
-use crate::driver::Driver;
+use crate::driver::RoleDriver;
 use crate::joining::admit::{self, NOT_LEADING};
 use crate::joining::shared_permit::commit;
 use crate::quorum::lacks_quorum;
@@ -54,7 +54,7 @@ pub(crate) enum UntrustedAnswer {
 
 /// Lets the leader decide, which may be this node.
 pub(crate) async fn ask_leader<R: Runtime>(
-    driver: &Driver<R>,
+    driver: &RoleDriver<R>,
     query: UntrustedQuery,
 ) -> Result<UntrustedAnswer, LeaderRefusal> {
     if driver.consensus.view().leads {
@@ -73,7 +73,7 @@ pub(crate) async fn ask_leader<R: Runtime>(
 }
 
 /// The leader's answer to another member.
-pub(crate) async fn answer_member<R: Runtime>(driver: &Driver<R>, body: &[u8]) -> Bytes {
+pub(crate) async fn answer_member<R: Runtime>(driver: &RoleDriver<R>, body: &[u8]) -> Bytes {
     let answer = match serde_json::from_slice(body) {
         Ok(query) => Box::pin(decide(driver, query)).await,
         Err(error) => Err(LeaderRefusal::new(ErrorKind::Invalid, error.to_string())),
@@ -82,7 +82,7 @@ pub(crate) async fn answer_member<R: Runtime>(driver: &Driver<R>, body: &[u8]) -
     answer.into()
 }
 
-async fn decide<R: Runtime>(driver: &Driver<R>, query: UntrustedQuery) -> Result<UntrustedAnswer, LeaderRefusal> {
+async fn decide<R: Runtime>(driver: &RoleDriver<R>, query: UntrustedQuery) -> Result<UntrustedAnswer, LeaderRefusal> {
     let unavailable = |why: String| LeaderRefusal::new(ErrorKind::Unavailable, why);
     driver.acts_in().map_err(|_| unavailable(NOT_LEADING.to_owned()))?;
     if let Some(why) = lacks_quorum(driver).await {
@@ -109,7 +109,7 @@ async fn decide<R: Runtime>(driver: &Driver<R>, query: UntrustedQuery) -> Result
     })
 }
 
-fn removal<R: Runtime>(driver: &Driver<R>, reason: &str, user: Option<&str>) -> UntrustedRemoval {
+fn removal<R: Runtime>(driver: &RoleDriver<R>, reason: &str, user: Option<&str>) -> UntrustedRemoval {
     UntrustedRemoval {
         at_ms: (driver.clock_ms)(),
         reason: with_requester(reason, user),
@@ -117,7 +117,7 @@ fn removal<R: Runtime>(driver: &Driver<R>, reason: &str, user: Option<&str>) -> 
 }
 
 /// Finds an untrusted node by its name or its key.
-fn find<R: Runtime>(driver: &Driver<R>, node: &str) -> Result<UntrustedRecord, LeaderRefusal> {
+fn find<R: Runtime>(driver: &RoleDriver<R>, node: &str) -> Result<UntrustedRecord, LeaderRefusal> {
     let untrusted = driver.consensus.read(|state| state.untrusted().clone());
     let found = untrusted.by_name(node).or_else(|| untrusted.get(&node.parse().ok()?));
     let unknown = || LeaderRefusal::new(ErrorKind::NotFound, format!("no node is named {node}"));
@@ -125,7 +125,7 @@ fn find<R: Runtime>(driver: &Driver<R>, node: &str) -> Result<UntrustedRecord, L
 }
 
 /// Admits an untrusted node as a member, by a block that names the user.
-async fn trust<R: Runtime>(driver: &Driver<R>, node: &str, user: &str) -> Result<TrustedNode, LeaderRefusal> {
+async fn trust<R: Runtime>(driver: &RoleDriver<R>, node: &str, user: &str) -> Result<TrustedNode, LeaderRefusal> {
     let acting = driver.acting.lock().await;
     let deposed = |_| LeaderRefusal::new(ErrorKind::Unavailable, NOT_LEADING);
     let term = driver.acts_in().map_err(deposed)?;
@@ -151,7 +151,7 @@ async fn trust<R: Runtime>(driver: &Driver<R>, node: &str, user: &str) -> Result
 
 /// Drains, restores or removes an untrusted node. It has no role that could change.
 async fn grant<R: Runtime>(
-    driver: &Driver<R>,
+    driver: &RoleDriver<R>,
     node: &str,
     role_request: RoleRequest,
     user: Option<&str>,
@@ -186,7 +186,7 @@ async fn grant<R: Runtime>(
 
 /// Revokes a token and removes every machine that joined with it. Repeating it continues with those that are left.
 async fn revoke_with_nodes<R: Runtime>(
-    driver: &Driver<R>,
+    driver: &RoleDriver<R>,
     id: &str,
     user: &str,
 ) -> Result<RevokedWithNodes, LeaderRefusal> {

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::leader::{UntrustedQuery, ask_leader};
 use crate::directory::{MemberContacts, MemberDirectory};
-use crate::driver::Driver;
+use crate::driver::RoleDriver;
 use crate::untrusted_peers::UntrustedPeers;
 
 /// The reason of a member that does not know the node.
@@ -80,7 +80,7 @@ impl Drop for WaitingPlace<'_> {
 }
 
 /// Answers the holder of the key `node`; none if `body` is not such a request.
-pub(crate) async fn answer_standing<R: Runtime>(driver: &Driver<R>, node: NodeId, body: &[u8]) -> Option<Bytes> {
+pub(crate) async fn answer_standing<R: Runtime>(driver: &RoleDriver<R>, node: NodeId, body: &[u8]) -> Option<Bytes> {
     let is_untrusted = driver.consensus.read(|state| state.untrusted().get(&node).is_some());
     let answer = match serde_json::from_slice(body).ok()? {
         StandingRequest::Leave if is_untrusted => match ask_leader(driver, UntrustedQuery::Leave(node)).await {
@@ -98,7 +98,7 @@ pub(crate) async fn answer_standing<R: Runtime>(driver: &Driver<R>, node: NodeId
 }
 
 /// Waits for a limited time. A node waits once at a time, so that it holds one connection.
-async fn wait_for_change<R: Runtime>(driver: &Driver<R>, node: NodeId, blocks: u64, declared: Option<u64>) {
+async fn wait_for_change<R: Runtime>(driver: &RoleDriver<R>, node: NodeId, blocks: u64, declared: Option<u64>) {
     let peers = &*driver.untrusted;
     if !peers.waiting.lock().insert(node) {
         return;
@@ -122,7 +122,7 @@ async fn wait_for_change<R: Runtime>(driver: &Driver<R>, node: NodeId, blocks: u
     drop(R::timeout(limits::STANDING_WAIT, changed).await);
 }
 
-fn standing<R: Runtime>(driver: &Driver<R>, node: NodeId) -> StandingAnswer {
+fn standing<R: Runtime>(driver: &RoleDriver<R>, node: NodeId) -> StandingAnswer {
     let (state, is_member, epoch) = driver.consensus.read_versioned(|chain, state| {
         let record = state.untrusted().record(&node).map(|record| record.state.clone());
         (record, state.is_member(&node), chain.epoch)

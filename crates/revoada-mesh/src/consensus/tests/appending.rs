@@ -5,7 +5,7 @@ use openraft::errors::RPCError;
 use openraft::network::RPCOption;
 use openraft::{EntryPayload, RaftNetworkFactory as _, RaftNetworkV2 as _};
 
-use super::super::appending::OnTheirWay;
+use super::super::appending::AppendBytesInFlight;
 use super::super::network::{RaftPeerClient, RaftPeerNetwork};
 use super::super::types::{AppendEntriesRequest, CommandBatch, Entry, StreamAppendResult};
 use super::*;
@@ -43,13 +43,13 @@ impl Follower {
     }
 
     async fn client(&self) -> RaftPeerClient<Tokio> {
-        self.counting_client(OnTheirWay::default()).await
+        self.counting_client(AppendBytesInFlight::default()).await
     }
 
-    async fn counting_client(&self, on_their_way: OnTheirWay) -> RaftPeerClient<Tokio> {
+    async fn counting_client(&self, bytes_in_flight: AppendBytesInFlight) -> RaftPeerClient<Tokio> {
         // The client would allow the handshake less time than a busy machine may need.
         self.peers.link(id(2), LinkLane::Replication, SOON).await.unwrap();
-        let mut network = RaftPeerNetwork::new(id(1), self.peers.clone(), on_their_way, nobodys_seats());
+        let mut network = RaftPeerNetwork::new(id(1), self.peers.clone(), bytes_in_flight, nobodys_seats());
         network.new_client(id(2), &RaftMember::default()).await
     }
 }
@@ -103,8 +103,8 @@ async fn bytes_in_flight_to_a_stalled_follower_are_bounded() {
         std::future::pending::<()>().await;
     })
     .await;
-    let on_their_way = OnTheirWay::default();
-    let mut client = follower.counting_client(on_their_way.clone()).await;
+    let bytes_in_flight = AppendBytesInFlight::default();
+    let mut client = follower.counting_client(bytes_in_flight.clone()).await;
     let taken = Arc::new(AtomicUsize::new(0));
     let counted = taken.clone();
     let input = futures::stream::iter(1..).map(move |index| {
@@ -119,10 +119,14 @@ async fn bytes_in_flight_to_a_stalled_follower_are_bounded() {
         (PIECE..=limits::APPENDS_IN_FLIGHT_BYTES_MAX + PIECE).contains(&bytes),
         "{bytes}"
     );
-    let counted = on_their_way.bytes()[&id(2)];
+    let counted = bytes_in_flight.bytes()[&id(2)];
     assert!((bytes..bytes + PIECE).contains(&counted), "{counted} of {bytes}");
     drop(answers);
-    assert_eq!(on_their_way.bytes(), BTreeMap::new(), "nothing waits for it any more");
+    assert_eq!(
+        bytes_in_flight.bytes(),
+        BTreeMap::new(),
+        "nothing waits for it any more"
+    );
 }
 
 #[tokio::test]
