@@ -22,9 +22,16 @@ pub fn body_of(reader: Box<dyn AsyncRead + Send + Unpin>) -> Body {
     }))
 }
 
+/// A byte stream over two bodies.
+pub(crate) struct BodyDuplex {
+    pub stream: DuplexStream,
+    /// The body that gets what is written to the stream.
+    pub outgoing: Body,
+}
+
 /// Returns a stream that reads `incoming`, and the body that gets what is written to it. Each direction ends by itself. If the
 /// body is dropped before its end, the other side has left: reads end, and writes fail.
-pub fn stream_of(incoming: Body) -> (DuplexStream, Body) {
+pub(crate) fn stream_of(incoming: Body) -> BodyDuplex {
     let (near, far) = tokio::io::duplex(CHUNK_BYTES);
     let (reader, mut writer) = tokio::io::split(far);
     let has_left = CancellationToken::new();
@@ -42,10 +49,10 @@ pub fn stream_of(incoming: Body) -> (DuplexStream, Body) {
         unfinished.take().map(DropGuard::disarm);
         Poll::Ready(None)
     });
-    (
-        near,
-        Body::from_stream(body_of(Box::new(reader)).into_data_stream().chain(end)),
-    )
+    BodyDuplex {
+        stream: near,
+        outgoing: Body::from_stream(body_of(Box::new(reader)).into_data_stream().chain(end)),
+    }
 }
 
 #[cfg(test)]
@@ -55,7 +62,10 @@ mod tests {
     #[tokio::test]
     async fn one_direction_goes_on_after_the_other_has_ended() {
         let (mut client, far) = tokio::io::duplex(64);
-        let (mut stream, body) = stream_of(body_of(Box::new(far)));
+        let BodyDuplex {
+            mut stream,
+            outgoing: body,
+        } = stream_of(body_of(Box::new(far)));
         stream.write_all(b"out").await.unwrap();
         stream.shutdown().await.unwrap();
         assert_eq!(axum::body::to_bytes(body, 64).await.unwrap(), "out");
@@ -66,7 +76,7 @@ mod tests {
     #[tokio::test]
     async fn a_dropped_body_ends_both_directions() {
         let (_client, far) = tokio::io::duplex(64);
-        let (mut stream, _) = stream_of(body_of(Box::new(far)));
+        let BodyDuplex { mut stream, .. } = stream_of(body_of(Box::new(far)));
         assert_eq!(stream.read(&mut [0]).await.unwrap(), 0);
         assert!(stream.write_u8(7).await.is_err());
     }

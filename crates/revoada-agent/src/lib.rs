@@ -42,6 +42,6 @@ mod task_paths;
 mod templates;
 
 pub use agent::{NodeAgent, TaskLease};
-pub use duplex::{body_of, stream_of};
+pub use duplex::body_of;
 pub use helpers::{delete_volumes, helper_main, kill_tasks};
 pub use settings::{AgentSettings, LoopbackRegistry, PeerDialer};

@@ -30,7 +30,7 @@ use self::request::{ClientAnswer, ClientQuery, ClientRefusal, json_answer, json_
 use crate::NodeAgent;
 use crate::checks::{CheckResult, CheckStatus};
 use crate::driver::RunningTask;
-use crate::duplex::stream_of;
+use crate::duplex::{BodyDuplex, stream_of};
 use crate::task::AllocationContext;
 
 /// The agent, as the routes see it. The methods are those of [`NodeAgent`].
@@ -197,7 +197,10 @@ async fn connect(host: &dyn AllocationHost, id: WorkId, query: &ClientQuery, bod
         )
     };
     let mut inside = host.connect(id, port).await.map_err(refused)?;
-    let (mut peer, answer) = stream_of(body);
+    let BodyDuplex {
+        stream: mut peer,
+        outgoing: answer,
+    } = stream_of(body);
     task::spawn(async move { drop(tokio::io::copy_bidirectional(&mut peer, &mut inside).await) });
     Ok(answer.into_response())
 }

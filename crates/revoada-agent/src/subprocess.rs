@@ -98,10 +98,22 @@ fn kill_marked(entry: &str) {
     }
 }
 
-/// Returns a pipe for a program's output: the node's end, and the program's.
-pub(crate) fn output_pipe() -> io::Result<(pipe::Receiver, OwnedFd)> {
-    let (reader, writer) = io::pipe()?;
-    Ok((pipe::Receiver::from_owned_fd(reader.into())?, writer.into()))
+/// A pipe for a program's output.
+pub(crate) struct OutputPipe {
+    /// The node's end.
+    pub reader: pipe::Receiver,
+    /// The program's end.
+    pub writer: OwnedFd,
+}
+
+impl OutputPipe {
+    pub(crate) fn open() -> io::Result<Self> {
+        let (reader, writer) = io::pipe()?;
+        Ok(Self {
+            reader: pipe::Receiver::from_owned_fd(reader.into())?,
+            writer: writer.into(),
+        })
+    }
 }
 
 /// The result of a program that has exited.
@@ -114,7 +126,7 @@ pub(crate) struct ProgramExit {
 
 /// Runs a command without input.
 pub(crate) async fn output(line: &CommandLine) -> io::Result<ProgramExit> {
-    let (mut reader, writer) = output_pipe()?;
+    let OutputPipe { mut reader, writer } = OutputPipe::open()?;
     let mut program = SessionLeader::start(line, [Stdio::null(), writer.try_clone()?.into(), writer.into()], false)?;
     let mut kept = Vec::new();
     let code = {

@@ -17,10 +17,14 @@ pub struct NodeSite<'a> {
     pub rack: Option<&'a str>,
 }
 
-/// Number of nodes that share the site of another one: in the first place by what the placement spreads over first, in the
-/// second by what it spreads over within that. Less is better.
+/// Number of nodes that share the site of another one. Less is better.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub struct Crowding(usize, usize);
+pub struct Crowding {
+    /// The number in the domain that the placement spreads over first.
+    outer: usize,
+    /// The number in the domain that it spreads over within that one.
+    inner: usize,
+}
 
 /// The number of nodes in each zone and rack, as far as a placement spreads over them.
 #[derive(Debug, Clone)]
@@ -66,8 +70,11 @@ impl<'a> SiteCounts<'a> {
         let zone = self.zones.get(&site.zone).copied().unwrap_or_default();
         let rack = self.racks.get(&site).copied().unwrap_or_default();
         match self.placement {
-            Placement::RackAware => Crowding(rack, 0),
-            _ => Crowding(zone, rack),
+            Placement::RackAware => Crowding { outer: rack, inner: 0 },
+            _ => Crowding {
+                outer: zone,
+                inner: rack,
+            },
         }
     }
 
@@ -76,8 +83,14 @@ impl<'a> SiteCounts<'a> {
         let squares = |count: &usize| count * count;
         let (zones, racks) = (self.zones.values().map(squares), self.racks.values().map(squares));
         match self.placement {
-            Placement::RackAware => Crowding(racks.sum(), 0),
-            _ => Crowding(zones.sum(), racks.sum()),
+            Placement::RackAware => Crowding {
+                outer: racks.sum(),
+                inner: 0,
+            },
+            _ => Crowding {
+                outer: zones.sum(),
+                inner: racks.sum(),
+            },
         }
     }
 
@@ -102,11 +115,11 @@ mod tests {
     fn each_placement_counts_crowding_in_its_own_failure_domains() {
         let others = [site("a", "1"), site("a", "2"), site("b", "1")];
         let cases = [
-            (Placement::ZoneAware, Crowding(2, 0)),
-            (Placement::RackAware, Crowding(1, 0)),
-            (Placement::Spread, Crowding(2, 1)),
-            (Placement::LatencyAware, Crowding(0, 0)),
-            (Placement::None, Crowding(0, 0)),
+            (Placement::ZoneAware, Crowding { outer: 2, inner: 0 }),
+            (Placement::RackAware, Crowding { outer: 1, inner: 0 }),
+            (Placement::Spread, Crowding { outer: 2, inner: 1 }),
+            (Placement::LatencyAware, Crowding { outer: 0, inner: 0 }),
+            (Placement::None, Crowding { outer: 0, inner: 0 }),
         ];
         for (placement, expected) in cases {
             let counts = SiteCounts::of(placement, others);
@@ -118,7 +131,7 @@ mod tests {
     fn nodes_without_a_zone_share_one() {
         let unknown = NodeSite { zone: None, rack: None };
         let counts = SiteCounts::of(Placement::ZoneAware, [unknown, site("a", "1")]);
-        assert_eq!(counts.crowding(unknown), Crowding(1, 0));
+        assert_eq!(counts.crowding(unknown), Crowding { outer: 1, inner: 0 });
     }
 
     #[test]
@@ -132,8 +145,17 @@ mod tests {
         ] {
             let mut counts = SiteCounts::of(placement, sites);
             let each = sites.map(|site| counts.crowding(site));
-            let sum = each.iter().fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1));
-            assert_eq!(counts.total(), Crowding(sum.0, sum.1), "{placement:?}");
+            let sum = each
+                .iter()
+                .fold((0, 0), |sum, one| (sum.0 + one.outer, sum.1 + one.inner));
+            assert_eq!(
+                counts.total(),
+                Crowding {
+                    outer: sum.0,
+                    inner: sum.1
+                },
+                "{placement:?}"
+            );
             assert_eq!(counts.is_spread(), placement == Placement::None);
             for crowded in &sites[1..] {
                 counts.remove(*crowded);

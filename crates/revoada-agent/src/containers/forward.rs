@@ -109,7 +109,7 @@ async fn dial(drivers: &ContainerDrivers, target: WorkId, port: u16) -> io::Resu
     // The request's body is needed before the response's exists.
     let (give, take) = tokio::sync::oneshot::channel::<axum::body::Body>();
     let response_body = futures::stream::once(take).flat_map(|body| body.unwrap_or_default().into_data_stream());
-    let (stream, body) = duplex::stream_of(axum::body::Body::from_stream(response_body));
+    let duplex::BodyDuplex { stream, outgoing: body } = duplex::stream_of(axum::body::Body::from_stream(response_body));
     let request = axum::http::Request::post(format!("/v1/client/allocation/{target}/connect?port={port}"));
     let response = (drivers.settings.peers)(request.body(body).map_err(io::Error::other)?).await?;
     if !response.status().is_success() {

@@ -31,8 +31,8 @@ use super::limits::{
 };
 use super::request::{ClientAnswer, ClientQuery, ClientRefusal};
 use crate::driver::{CommandLine, RunningTask};
-use crate::duplex::stream_of;
-use crate::subprocess::{OUTPUT_AFTER_EXIT, SessionLeader, output_pipe};
+use crate::duplex::{BodyDuplex, stream_of};
+use crate::subprocess::{OUTPUT_AFTER_EXIT, OutputPipe, SessionLeader};
 use crate::task::AllocationContext;
 
 /// The longest reason in a close frame (RFC 6455, section 5.5).
@@ -69,7 +69,10 @@ pub(super) fn answer(
         tty: query.flag("tty", false)?,
         has_handshake: query.flag("ws_handshake", false)?,
     };
-    let (stream, answer) = stream_of(body);
+    let BodyDuplex {
+        stream,
+        outgoing: answer,
+    } = stream_of(body);
     task::spawn(serve(stream, request));
     Ok(answer.into_response())
 }
@@ -129,10 +132,11 @@ async fn run(request: ExecRequest, sink: &mut ClientSink, messages: &mut ClientM
 }
 
 fn start_on_pipes(line: &CommandLine) -> io::Result<(SessionLeader, pipe::Sender, CommandOutput)> {
-    let ((its_input, input), (output, its_output), (errors, its_errors)) =
-        (io::pipe()?, output_pipe()?, output_pipe()?);
-    let program = SessionLeader::start(line, [its_input.into(), its_output.into(), its_errors.into()], false)?;
-    let both = futures::stream::select(pieces("stdout", output), pieces("stderr", errors));
+    let (its_input, input) = io::pipe()?;
+    let (output, errors) = (OutputPipe::open()?, OutputPipe::open()?);
+    let streams = [its_input.into(), output.writer.into(), errors.writer.into()];
+    let program = SessionLeader::start(line, streams, false)?;
+    let both = futures::stream::select(pieces("stdout", output.reader), pieces("stderr", errors.reader));
     Ok((program, pipe::Sender::from_owned_fd(input.into())?, both.boxed()))
 }
 

@@ -311,9 +311,9 @@ impl OpenBlob {
     fn store(&self, chunk: u32, proven: &ProvenChunk<'_>, files: &mut BlobFiles) -> io::Result<()> {
         let offset = self.layout.offset_of(chunk);
         let follows_verified = chunk > 0 && self.is_verified(chunk - 1);
-        for (node, pair) in &proven.parents {
-            if !follows_verified || node.chunk_range().start.to_bytes() == offset {
-                files.outboard.save(*node, pair)?;
+        for parent in &proven.parents {
+            if !follows_verified || parent.node.chunk_range().start.to_bytes() == offset {
+                files.outboard.save(parent.node, &(parent.left, parent.right))?;
             }
         }
         files.data.write_all_at(offset, proven.data)

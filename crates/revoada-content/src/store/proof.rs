@@ -17,9 +17,16 @@ use super::files::BlobLayout;
 
 /// The parts of an encoding that matches the address of its blob.
 pub(super) struct ProvenChunk<'a> {
-    /// The nodes above the chunk, with the hashes of their children.
-    pub parents: Vec<(TreeNode, (Hash, Hash))>,
+    /// The nodes above the chunk.
+    pub parents: Vec<ProvenParent>,
     pub data: &'a [u8],
+}
+
+/// A node of the tree, with the hashes of its children.
+pub(super) struct ProvenParent {
+    pub node: TreeNode,
+    pub left: Hash,
+    pub right: Hash,
 }
 
 /// Reads the encoding of a chunk into an empty buffer, and verifies it.
@@ -65,7 +72,11 @@ pub(super) fn verify<'a>(layout: &BlobLayout, chunk: u32, mut encoded: &'a [u8])
                     false => merge_subtrees_non_root(first, second, Mode::Hash).into(),
                 };
                 (actual == expected).then_some(())?;
-                parents.push((node, (Hash::from(*first), Hash::from(*second))));
+                parents.push(ProvenParent {
+                    node,
+                    left: Hash::from(*first),
+                    right: Hash::from(*second),
+                });
                 (expected, encoded) = (Hash::from(*if left { first } else { second }), rest);
             }
             BaoChunk::Leaf { is_root, .. } => {

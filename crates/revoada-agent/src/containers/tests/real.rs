@@ -184,7 +184,10 @@ async fn groups_reach_each_other_by_name_on_the_same_port_and_after_a_move() {
                 &*format!("/v1/client/allocation/{}/connect?port=80", of.allocation.id)
             );
             let mut server = drivers.connect(&of, 80).await?;
-            let (mut client, body) = crate::duplex::stream_of(request.into_body());
+            let crate::duplex::BodyDuplex {
+                stream: mut client,
+                outgoing: body,
+            } = crate::duplex::stream_of(request.into_body());
             tokio::spawn(async move { tokio::io::copy_bidirectional(&mut client, &mut server).await });
             Ok(axum::response::Response::new(body))
         })

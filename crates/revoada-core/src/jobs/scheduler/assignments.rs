@@ -204,14 +204,9 @@ impl WorkState {
 
     /// Returns the services of allocations that should run and do, in one namespace or in all.
     pub fn services(&self, namespace: Option<&str>) -> Vec<NamespaceService> {
-        let serving = self
-            .memory
-            .sums
-            .serving
-            .range((namespace.unwrap_or_default().to_owned(), WorkId(0))..);
-        let serving = serving.take_while(|(name, _)| namespace.is_none_or(|namespace| name == namespace));
+        let serving = self.memory.sums.serving_in(namespace);
         let mut services = Vec::new();
-        for allocation in serving.filter_map(|(_, id)| self.get::<Allocation>(id)) {
+        for allocation in serving.filter_map(|id| self.get::<Allocation>(id)) {
             let node = self.get::<WorkNode>(&allocation.node);
             services.extend(allocation.state.services.iter().map(|service| NamespaceService {
                 job: allocation.job.clone(),

@@ -11,7 +11,7 @@ use super::submissions::edited;
 use crate::go_syntax::SECOND_NS;
 use crate::jobs::{
     ChildrenSummary, DispatchSpec, JobDocument, JobRecord, JobSpec, JobStatus, JobVersion, NamespacedName, StringMap,
-    WorkId, WorkOutcome, WorkRefused, WorkState, limits,
+    WorkOutcome, WorkRefused, WorkState, limits,
 };
 
 /// The longest `IdPrefixTemplate`, and the longest idempotency token.
@@ -289,8 +289,7 @@ impl WorkState {
                 return Some(child.key.clone());
             }
         }
-        let first = (NamespacedName::new(&key.namespace, &prefix), WorkId(0));
-        let (purged, _) = self.memory.sums.exclusive.range(first..).next()?;
-        (purged.namespace == key.namespace && purged.name.starts_with(&prefix)).then(|| purged.clone())
+        let purged = self.memory.sums.exclusive_job_with_prefix(&key.namespace, &prefix);
+        purged.cloned()
     }
 }

@@ -92,11 +92,11 @@ pub(super) struct AllocationSums {
     pub loads: OrdMap<WorkId, NodeLoad>,
     pub ports: PortTable,
     /// Number of live allocations, by job, group and node.
-    pub occupants: OrdMap<(NamespacedName, String, WorkId), u32>,
+    occupants: OrdMap<(NamespacedName, String, WorkId), u32>,
     /// The live allocations that offer services, by namespace.
-    pub serving: OrdSet<(String, WorkId)>,
+    serving: OrdSet<(String, WorkId)>,
     /// The exclusive allocations that may run, by job, which may be purged.
-    pub exclusive: OrdSet<(NamespacedName, WorkId)>,
+    exclusive: OrdSet<(NamespacedName, WorkId)>,
 }
 
 /// Everything that the scheduler derives from the records. A clone shares all of it.
@@ -365,6 +365,21 @@ impl AllocationSums {
                 self.serving.remove(&key);
             }
         }
+    }
+
+    /// Returns the live allocations that offer services, in one namespace or in all.
+    pub fn serving_in<'a>(&'a self, namespace: Option<&'a str>) -> impl Iterator<Item = &'a WorkId> {
+        let first = (namespace.unwrap_or_default().to_owned(), WorkId(0));
+        let entries = self.serving.range(first..);
+        let entries = entries.take_while(move |(name, _)| namespace.is_none_or(|namespace| name == namespace));
+        entries.map(|(_, id)| id)
+    }
+
+    /// Returns the first job whose name begins with `prefix` and that has an exclusive allocation that may run.
+    pub fn exclusive_job_with_prefix(&self, namespace: &str, prefix: &str) -> Option<&NamespacedName> {
+        let first = (NamespacedName::new(namespace, prefix), WorkId(0));
+        let (job, _) = self.exclusive.range(first..).next()?;
+        (job.namespace == namespace && job.name.starts_with(prefix)).then_some(job)
     }
 
     /// Returns the nodes with live allocations of a group, and their numbers.
