@@ -100,6 +100,11 @@ impl ReplicatedState {
         &self.versions
     }
 
+    /// Returns the approximate size of a checkpoint: the keys, their history, and the earlier versions of resources.
+    pub fn checkpoint_bytes(&self) -> u64 {
+        self.keyspace.data_bytes() + self.keyspace.history_bytes() + self.versions.earlier_bytes()
+    }
+
     /// The members: the nodes with their roles, those that were added by name, and the permits to join.
     pub fn roles(&self) -> &Arc<Roles> {
         &self.roles

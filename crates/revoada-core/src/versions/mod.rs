@@ -264,6 +264,11 @@ impl VersionTrails {
         self.trails.is_empty() && self.authors.names.is_empty() && self.order.next_serial == 0
     }
 
+    /// Returns the approximate size of all earlier versions.
+    pub(crate) fn earlier_bytes(&self) -> u64 {
+        self.order.bytes
+    }
+
     /// Returns true if a resource has a trail.
     pub fn has(&self, key: &[u8]) -> bool {
         self.trails.contains_key(key)

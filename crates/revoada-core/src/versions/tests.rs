@@ -92,6 +92,19 @@ fn checkpoint(state: &ReplicatedState) -> Vec<u8> {
 }
 
 #[test]
+fn the_estimate_of_a_checkpoint_includes_versions_that_outlast_compaction() {
+    let writes = (0..8).map(|byte| write("al", "a", vec![byte; 100_000]));
+    let mut state = after(writes.chain([write("al", "b", "1")]));
+    let revision = state.keyspace().revision();
+    apply(
+        &mut state,
+        [ClusterCommand::Keyspace(KeyspaceOperation::Compact { revision })],
+    );
+    let (estimate, actual) = (state.checkpoint_bytes(), checkpoint(&state).len() as u64);
+    assert!(estimate.abs_diff(actual) < actual / 10, "{estimate} for {actual}");
+}
+
+#[test]
 fn versions_outlast_compaction_and_writes_without_an_author_have_none() {
     let mut state = after([write("", "a", "1")]);
     assert!(state.versions().is_unused());

@@ -75,9 +75,7 @@ impl<R: Runtime> CheckpointKeeper<R> {
             self.release_entries(index);
             let logged = found + self.log.engine().stats().bytes_written.saturating_sub(bytes_at);
             let due = index.saturating_sub(asked_at) >= interval && logged >= rule.log_bytes_min;
-            let state_bytes = self
-                .shared
-                .read(|state| state.keyspace().data_bytes() + state.keyspace().history_bytes());
+            let state_bytes = self.shared.read(|state| state.checkpoint_bytes());
             if (due && logged >= state_bytes) || logged >= state_bytes.saturating_add(rule.log_bytes_max) {
                 asked_at = index;
                 found = 0;
