@@ -25,7 +25,7 @@ use super::kinds;
 use crate::connect::{CommandContext, RespondingNode};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::node_client::on_one_line;
-use crate::output::{OutputDevice, OutputFormat, TextStyle, note, paint};
+use crate::output::{OutputDevice, OutputFormat, TextStyle, continuation_lines, fill_lines, note, paint};
 use crate::polling::next_poll;
 
 /// The most nodes that are asked at once.
@@ -309,8 +309,17 @@ impl<'a> ShownAuditLine<'a> {
             "denied" | "unauthenticated" => TextStyle::Bad,
             _ => TextStyle::Plain,
         };
-        let outcome = paint(&shown(self.outcome), style, device);
-        format!("{}\n  {}: {outcome}\n", caller.join("  "), request.join(" "))
+        let outcome = shown(self.outcome);
+        let request = format!("{}: {outcome}", request.join(" "));
+        let columns = device.columns.unwrap_or(usize::MAX);
+        let mut lines = fill_lines(caller.iter().map(String::as_str), "  ", columns);
+        lines.extend(continuation_lines(&request, columns));
+        // Colour comes last, because its codes have no width.
+        let text = lines.join("\n");
+        match text.strip_suffix(&outcome) {
+            Some(before) => format!("{before}{}\n", paint(&outcome, style, device)),
+            None => text + "\n",
+        }
     }
 }
 
@@ -338,6 +347,10 @@ mod tests {
                         apply ClusterRoleBinding.revoada.dev alice: created\n";
         assert_eq!(text, expected);
         assert_fits(&text);
+
+        let narrow = ShownAuditLine::of("node-1", &line).render(OutputDevice::terminal(40));
+        assert!(narrow.lines().all(|line| line.len() <= 40), "{narrow}");
+        assert!(narrow.split_whitespace().eq(text.split_whitespace()), "{narrow}");
     }
 
     #[test]

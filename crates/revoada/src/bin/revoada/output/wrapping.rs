@@ -33,7 +33,8 @@ pub fn wrap_words_and_lists(text: &str, width: usize) -> Vec<String> {
         .collect()
 }
 
-fn fill_lines<'a>(parts: impl Iterator<Item = &'a str>, separator: &str, width: usize) -> Vec<String> {
+/// Joins parts into lines that fit `width`, at least one. A longer part has a line of its own.
+pub fn fill_lines<'a>(parts: impl Iterator<Item = &'a str>, separator: &str, width: usize) -> Vec<String> {
     let (mut lines, mut line) = (Vec::new(), String::new());
     for part in parts {
         if !line.is_empty() {
