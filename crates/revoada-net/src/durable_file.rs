@@ -7,7 +7,7 @@
 //! Five writers need more than a path, and have their own steps: `revoada_mesh::files`, for the Raft log and a node's
 //! other state, because the simulation replaces its disk; the audit log, which appends; the store of blobs, which resumes
 //! partial files; the folder backend, which never follows a symlink; and the systemd bridge, which replaces several units
-//! together.
+//! together. `revoada-store` does not depend on this crate, and syncs folders in its module `durable_name`.
 
 use std::ffi::OsStr;
 use std::fs::{DirBuilder, File, OpenOptions};

@@ -3,7 +3,8 @@
 //! Certificates and revocation lists are read again when their files change, as in etcd, so that a renewal needs no
 //! restart. If a new file is not valid, that is logged, and the old one stays in use. Rejected: a configuration beside
 //! each caller, which lets them disagree about damaged files. Nodes use no certificates between each other:
-//! `revoada_mesh::transport` sets up TLS with raw public keys.
+//! `revoada_mesh::transport` sets up TLS with raw public keys. The bridge to Kubernetes lets `kube` read a kubeconfig,
+//! and adds this module's verifiers.
 
 mod certificate;
 mod provider;
