@@ -7,12 +7,12 @@ use async_trait::async_trait;
 use revoada_core::FeatureLevel;
 use revoada_core::cluster_file::ClusterFile;
 use revoada_core::declaration::BackendKind;
-use revoada_core::keyspace::{Revision, Txn, TxnAnswer};
+use revoada_core::keyspace::Txn;
 use revoada_core::versions::{Authorship, ReportedChange, VersionTrails};
 use revoada_mesh::keyspace::{RaftKeyspace, WallClock};
 use revoada_store::access::AccessControl;
 use revoada_store::versions::{ClusterVersions, ResourceHome, ResourceVersions, VersionLog};
-use revoada_store::{Consistency, Keyspace as _, KeyspaceError, StoreBackend};
+use revoada_store::{Consistency, Keyspace as _, KeyspaceError, StoreBackend, TxnOutcome};
 
 use crate::options::NodeOptions;
 
@@ -62,7 +62,7 @@ impl VersionLog for NodeVersionLog {
         (self.clock_ms)()
     }
 
-    async fn txn(&self, txn: Txn, by: Authorship) -> Result<(Revision, TxnAnswer), KeyspaceError> {
+    async fn txn(&self, txn: Txn, by: Authorship) -> Result<TxnOutcome, KeyspaceError> {
         self.keyspace.authored_txn(txn, by).await
     }
 

@@ -16,7 +16,7 @@ use revoada_core::FeatureLevel;
 use revoada_core::error::ErrorKind;
 use revoada_core::keyspace::{
     KeyspaceOperation, KeyspaceOutcome, KeyspaceRestore, KeyspaceView, LeaseId, OperationAnswer, RestoredLease,
-    Revision, Txn, TxnAnswer,
+    Revision, Txn,
 };
 use revoada_core::limits;
 use revoada_core::machine::{ClusterCommand, CommandResult};
@@ -25,7 +25,7 @@ use revoada_core::timestamp::milliseconds;
 use revoada_core::versions::{Authorship, ReportedChange, VersionTrails};
 use revoada_store::{
     Capabilities, Capability, Consistency, Exhausted, HealthCheck, Keyspace, KeyspaceBackend, KeyspaceError,
-    LoginSecret, OutcomeUnknown, SnapshotExtras, SnapshotSection, Unavailable,
+    LoginSecret, OutcomeUnknown, SnapshotExtras, SnapshotSection, TxnOutcome, Unavailable,
 };
 
 use crate::consensus::{Consensus, ProposeError, RaftView};
@@ -121,12 +121,15 @@ impl<R: Runtime> RaftKeyspace<R> {
     }
 
     /// As [`Keyspace::txn`], and records the author of the resource that it writes. Needs [`FeatureLevel::USERS`].
-    pub async fn authored_txn(&self, txn: Txn, by: Authorship) -> Result<(Revision, TxnAnswer), KeyspaceError> {
+    pub async fn authored_txn(&self, txn: Txn, by: Authorship) -> Result<TxnOutcome, KeyspaceError> {
         if let CommandResult::Keyspace(outcome) = self.run(ClusterCommand::Authored { txn, by }).await?
             && let OperationAnswer::Txn(answer) = outcome.answer
         {
             self.freshness.report(outcome.revision);
-            return Ok((outcome.revision, answer));
+            return Ok(TxnOutcome {
+                revision: outcome.revision,
+                answer,
+            });
         }
         Err(OutcomeUnknown::new("a transaction got the response to another operation").into())
     }

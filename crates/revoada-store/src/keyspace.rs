@@ -25,6 +25,22 @@ use crate::error::{BoxedCause, Exhausted, OutcomeUnknown, StoreError, Unavailabl
 use crate::health::HealthCheck;
 use crate::limits::WATCH_EVENTS_MAX;
 
+/// The result of a transaction.
+#[derive(Debug)]
+pub struct TxnOutcome {
+    /// The keyspace's revision after the transaction.
+    pub revision: Revision,
+    /// The branch that ran, and the results of its operations.
+    pub answer: TxnAnswer,
+}
+
+/// Converts the result of [`Keyspace::txn`], whose signature is released.
+impl From<(Revision, TxnAnswer)> for TxnOutcome {
+    fn from((revision, answer): (Revision, TxnAnswer)) -> Self {
+        Self { revision, answer }
+    }
+}
+
 /// Error of a keyspace.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]

@@ -58,7 +58,7 @@ pub use group::{
 pub use health::{BackendHealth, HealthCheck};
 pub use keyspace::{
     Consistency, KeyEventStream, KeyEvents, Keyspace, KeyspaceError, KeyspaceRoom, LOGIN_SECRET_BYTES, LoginSecret,
-    SnapshotExtras, SnapshotSection, watch_keys,
+    SnapshotExtras, SnapshotSection, TxnOutcome, watch_keys,
 };
 pub use keyspace_backend::{
     KeyspaceBackend, SnapshotLease, VerifiedSnapshot, WholeSnapshot, describe_contents, read_snapshot,

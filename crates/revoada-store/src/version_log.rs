@@ -5,10 +5,10 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use revoada_core::keyspace::{Revision, Txn, TxnAnswer};
+use revoada_core::keyspace::Txn;
 use revoada_core::versions::{Authorship, ReportedChange, VersionTrails};
 
-use crate::keyspace::KeyspaceError;
+use crate::keyspace::{KeyspaceError, TxnOutcome};
 
 /// The replicated state and the log of a cluster, as far as they concern versions.
 #[async_trait]
@@ -20,7 +20,7 @@ pub trait VersionLog: Send + Sync {
     fn now_ms(&self) -> u64;
 
     /// Executes a transaction that writes one resource in the cluster's keyspace, and records its author.
-    async fn txn(&self, txn: Txn, by: Authorship) -> Result<(Revision, TxnAnswer), KeyspaceError>;
+    async fn txn(&self, txn: Txn, by: Authorship) -> Result<TxnOutcome, KeyspaceError>;
 
     /// Records a change in another backend.
     async fn report(&self, change: ReportedChange) -> Result<(), KeyspaceError>;

@@ -290,9 +290,9 @@ impl BackendConfig {
         files.into_iter().flatten().collect()
     }
 
-    /// Returns its declared strings, each with its field.
-    pub(super) fn texts(&self) -> Vec<(&'static str, &str)> {
-        let texts: Vec<(&str, Option<&String>)> = match self {
+    /// Returns the fields that hold a string and are set.
+    pub(super) fn string_fields(&self) -> Vec<BackendStringField<'_>> {
+        let fields: Vec<(&str, Option<&String>)> = match self {
             Self::Openraft | Self::Memory => Vec::new(),
             Self::Folder { path } => vec![("path", Some(path))],
             Self::KubeApiserver {
@@ -346,11 +346,18 @@ impl BackendConfig {
                 ("prefix", prefix.as_ref()),
             ],
         };
-        texts
+        fields
             .into_iter()
-            .filter_map(|(field, text)| Some((field, text?.as_str())))
+            .filter_map(|(key, value)| value.map(|value| BackendStringField { key, value }))
             .collect()
     }
+}
+
+/// A field of a backend that holds a string.
+pub(super) struct BackendStringField<'a> {
+    /// The field's name in a declaration.
+    pub key: &'static str,
+    pub value: &'a str,
 }
 
 impl BackendSpec {

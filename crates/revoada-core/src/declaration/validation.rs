@@ -38,26 +38,26 @@ pub(super) struct DeclarationParts<'a> {
 
 /// Returns all findings, in no particular order.
 pub(super) fn judge(parts: DeclarationParts<'_>) -> Vec<DeclarationFinding> {
-    let mut proof = DeclarationValidator {
+    let mut validator = DeclarationValidator {
         parts,
         findings: Vec::new(),
     };
-    proof.names();
-    proof.durations();
-    proof.content();
-    proof.detector();
-    proof.consensus();
-    proof.promises();
-    proof.not_served();
-    proof.duplicates();
-    proof.pods_of_a_user();
-    proof.texts();
+    validator.names();
+    validator.durations();
+    validator.content();
+    validator.detector();
+    validator.consensus();
+    validator.promises();
+    validator.not_served();
+    validator.duplicates();
+    validator.pods_of_a_user();
+    validator.strings();
     if let Some(topology) = parts.topology
-        && proof.topology_is_sound(topology.as_ref())
+        && validator.topology_is_sound(topology.as_ref())
     {
-        proof.quorum(topology.as_ref());
+        validator.quorum(topology.as_ref());
     }
-    proof.findings
+    validator.findings
 }
 
 struct DeclarationValidator<'a> {
@@ -333,14 +333,14 @@ impl<'a> DeclarationValidator<'a> {
         }
     }
 
-    fn texts(&mut self) {
+    fn strings(&mut self) {
         self.kubernetes(&self.parts.face.spec);
         if let FaceSpec::Nomad { region } = &self.parts.face.spec {
             self.name("face.region", region);
         }
         let backend = &self.parts.backend.config;
-        for (key, text) in backend.texts() {
-            self.usable_text(&format!("backend.{key}"), text);
+        for field in backend.string_fields() {
+            self.usable_text(&format!("backend.{}", field.key), field.value);
         }
         if let BackendConfig::Etcd { endpoints, .. } = backend {
             self.endpoints(endpoints);

@@ -10,7 +10,7 @@ use revoada_etcd_api::v3electionpb::{
     ResignRequest, ResignResponse,
 };
 use revoada_net::task;
-use revoada_store::watch_keys;
+use revoada_store::{TxnOutcome, watch_keys};
 use tokio::sync::mpsc;
 use tonic::{Code, Request, Response, Status};
 
@@ -52,7 +52,7 @@ impl EtcdFace {
             }],
             otherwise: Vec::new(),
         };
-        let (revision, answer) = self
+        let TxnOutcome { revision, answer } = self
             .change_as(credentials, &needs, leader.lease as u64, bytes, txn)
             .await?;
         if answer.succeeded {
@@ -164,7 +164,7 @@ impl Election for EtcdFace {
             then: vec![TxnOp::delete(one(&leader.key))],
             otherwise: Vec::new(),
         };
-        let (revision, _) = self.change_as(&credentials, &needs, NO_LEASE, 0, txn).await?;
+        let revision = self.change_as(&credentials, &needs, NO_LEASE, 0, txn).await?.revision;
         Ok(Response::new(ResignResponse {
             header: self.header(revision),
         }))

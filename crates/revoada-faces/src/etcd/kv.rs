@@ -7,7 +7,7 @@ use revoada_etcd_api::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse,
     RangeRequest, RangeResponse, TxnRequest, TxnResponse,
 };
-use revoada_store::{Consistency, KeyspaceError};
+use revoada_store::{Consistency, KeyspaceError, TxnOutcome};
 use tonic::{Request, Response, Status};
 
 use super::auth::{EtcdCaller, EtcdCredentials, NeededPermission};
@@ -23,7 +23,8 @@ impl EtcdFace {
         needs: &[NeededPermission],
         op: TxnOp,
     ) -> Result<(Revision, OpResult), Status> {
-        let (revision, mut answer) = self.txn_as(credentials, caller, needs, Txn::always(vec![op])).await?;
+        let TxnOutcome { revision, mut answer } =
+            self.txn_as(credentials, caller, needs, Txn::always(vec![op])).await?;
         match answer.results.pop() {
             Some(result) => Ok((revision, result)),
             None => Err(mismatched(&OperationAnswer::Txn(answer))),
@@ -138,7 +139,7 @@ impl Kv for EtcdFace {
         }
         let bytes = txn::txn_bytes(&request);
         let ConvertedRequest { op: txn, shape } = txn::txn(request, self.options.txn_ops_max)?;
-        let (revision, answer) = if txn::only_reads(&txn) {
+        let TxnOutcome { revision, answer } = if txn::only_reads(&txn) {
             caller.may(&needs)?;
             // It changes nothing, so execute it on a copy, which is free, instead of through the log.
             let mut view = self.view(consistency(stale)).await?;
@@ -149,7 +150,10 @@ impl Kv for EtcdFace {
             let refusal = |error| refused(KeyspaceError::Refused(error));
             let outcome = view.apply(KeyspaceOperation::Txn(txn)).map_err(refusal)?;
             match outcome.answer {
-                OperationAnswer::Txn(answer) => (outcome.revision, answer),
+                OperationAnswer::Txn(answer) => TxnOutcome {
+                    revision: outcome.revision,
+                    answer,
+                },
                 other => return Err(mismatched(&other)),
             }
         } else {

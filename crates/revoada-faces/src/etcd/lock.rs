@@ -30,7 +30,7 @@ impl Lock for EtcdFace {
         require_key(key)?;
         let needs = [auth::write(key, &Bytes::new())];
         let txn = Txn::always(vec![TxnOp::delete(one(key))]);
-        let (revision, _) = self.change_as(&credentials, &needs, NO_LEASE, 0, txn).await?;
+        let revision = self.change_as(&credentials, &needs, NO_LEASE, 0, txn).await?.revision;
         Ok(Response::new(UnlockResponse {
             header: self.header(revision),
         }))

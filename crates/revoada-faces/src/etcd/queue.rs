@@ -9,7 +9,7 @@ use revoada_core::keyspace::{
     Txn, TxnOp,
 };
 use revoada_net::task;
-use revoada_store::{Consistency, KeyEvents, watch_keys};
+use revoada_store::{Consistency, KeyEvents, TxnOutcome, watch_keys};
 use tonic::Status;
 
 use super::alarm::LEASE_BYTES;
@@ -153,7 +153,7 @@ impl EtcdFace {
             }],
             otherwise: vec![TxnOp::Range(RangeQuery::of(one(&key)))],
         };
-        let (revision, answer) = self
+        let TxnOutcome { revision, answer } = self
             .change_as(credentials, &queue_needs(name), lease, bytes, txn)
             .await?;
         let there = match answer.results.into_iter().next() {

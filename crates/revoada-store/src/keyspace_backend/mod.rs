@@ -31,7 +31,7 @@ use crate::backend::{
 use crate::capability::{Capabilities, Capability};
 use crate::error::{AlreadyExists, NotFound, PartlyApplied, RevisionCompacted, RevisionConflict, StoreError};
 use crate::health::{BackendHealth, HealthCheck};
-use crate::keyspace::{Consistency, Keyspace, KeyspaceError};
+use crate::keyspace::{Consistency, Keyspace, KeyspaceError, TxnOutcome};
 use crate::lazy_resource::{self, LazyResource};
 use crate::limits::WATCHES_MAX;
 use crate::resources::{ApplyAction, ApplyResult, StoredResource};
@@ -116,14 +116,14 @@ impl<K: Keyspace + ?Sized> KeyspaceBackend<K> {
     }
 
     /// Executes a transaction that writes or deletes one resource.
-    async fn write(&self, txn: Txn) -> Result<(Revision, TxnAnswer), KeyspaceError> {
+    async fn write(&self, txn: Txn) -> Result<TxnOutcome, KeyspaceError> {
         match self
             .author
             .as_ref()
             .and_then(|author| Some((&author.log, author.now()?)))
         {
             Some((log, by)) => log.txn(txn, by).await,
-            None => self.keyspace.txn(txn).await,
+            None => self.keyspace.txn(txn).await.map(TxnOutcome::from),
         }
     }
 
@@ -138,7 +138,7 @@ impl<K: Keyspace + ?Sized> KeyspaceBackend<K> {
             same_prefix_bytes: stored::same_prefix_bytes(resource),
             previous: false,
         };
-        let (revision, answer) = self.write(conditional(put, reference, if_revision)).await?;
+        let TxnOutcome { revision, answer } = self.write(conditional(put, reference, if_revision)).await?;
         let (action, revision) = match first(&answer) {
             Some(OpResult::Put { created: true, .. }) => (ApplyAction::Created, revision),
             Some(OpResult::Put { created: false, .. }) => (ApplyAction::Updated, revision),
@@ -365,7 +365,7 @@ impl<K: Keyspace + ?Sized + 'static> StoreBackend for KeyspaceBackend<K> {
             ));
         }
         let delete = TxnOp::delete(KeyRange::One(key(reference)));
-        let (revision, answer) = self.write(conditional(delete, reference, if_revision)).await?;
+        let TxnOutcome { revision, answer } = self.write(conditional(delete, reference, if_revision)).await?;
         match first(&answer) {
             Some(OpResult::Deleted { count: 0, .. }) => Err(NotFound {
                 reference: reference.clone(),

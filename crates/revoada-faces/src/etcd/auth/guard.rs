@@ -17,10 +17,10 @@ use std::time::Duration;
 
 use axum::http::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
 use bytes::Bytes;
-use revoada_core::keyspace::{KeyspaceView, LeaseId, OpResult, Revision, Txn, TxnAnswer, TxnOp};
+use revoada_core::keyspace::{KeyspaceView, LeaseId, OpResult, Revision, Txn, TxnOp};
 use revoada_core::limits::{ETCD_CATCH_UP_MS_MAX, ETCD_CURRENT_STATE_POLL_MS};
 use revoada_net::backoff::Backoff;
-use revoada_store::{Consistency, KeyspaceError, LOGIN_SECRET_BYTES, LoginSecret};
+use revoada_store::{Consistency, KeyspaceError, LOGIN_SECRET_BYTES, LoginSecret, TxnOutcome};
 use tokio::time::MissedTickBehavior;
 use tonic::metadata::MetadataMap;
 use tonic::{Extensions, Request, Status};
@@ -316,10 +316,10 @@ impl EtcdFace {
         mut caller: EtcdCaller,
         needs: &[NeededPermission],
         txn: Txn,
-    ) -> Result<(Revision, TxnAnswer), Status> {
+    ) -> Result<TxnOutcome, Status> {
         for _ in 0..TRIES {
             let Some(written) = caller.users.as_ref().map(|users| users.revision) else {
-                return self.keyspace.txn(txn).await.map_err(refused);
+                return self.keyspace.txn(txn).await.map(TxnOutcome::from).map_err(refused);
             };
             caller.may(needs)?;
             let guarded = Txn {
@@ -330,7 +330,7 @@ impl EtcdFace {
             let (revision, mut answer) = self.keyspace.txn(guarded).await.map_err(refused)?;
             if answer.succeeded {
                 return match answer.results.pop() {
-                    Some(OpResult::Txn(answer)) => Ok((revision, answer)),
+                    Some(OpResult::Txn(answer)) => Ok(TxnOutcome { revision, answer }),
                     other => Err(Status::internal(format!("a transaction was answered by {other:?}"))),
                 };
             }
@@ -349,7 +349,7 @@ impl EtcdFace {
         lease: LeaseId,
         bytes: u64,
         txn: Txn,
-    ) -> Result<(Revision, TxnAnswer), Status> {
+    ) -> Result<TxnOutcome, Status> {
         let caller = self.caller_with(credentials).await?;
         self.room_for(&caller, bytes).await?;
         // After the caller is identified: only then is the state at hand known to be current.
