@@ -25,7 +25,7 @@ use super::kinds;
 use crate::connect::{CommandContext, RespondingNode};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::node_client::on_one_line;
-use crate::output::{OutputDevice, OutputFormat, TextStyle, continuation_lines, fill_lines, note, paint};
+use crate::output::{OutputDevice, OutputFormat, TextStyle, continuation_lines, hanging_lines, note, paint};
 use crate::polling::next_poll;
 
 /// The most nodes that are asked at once.
@@ -294,7 +294,8 @@ impl<'a> ShownAuditLine<'a> {
         }
     }
 
-    /// Renders the caller on one line and the request on the next: eight columns do not fit a terminal.
+    /// Renders the caller, and the request below it: eight columns do not fit a terminal. Only the time starts in the
+    /// first column, so that a user's name cannot look like another entry.
     fn render(&self, device: OutputDevice) -> String {
         let shown = |text: &str| text.escape_debug().to_string();
         let time = super::history::whole_seconds(&self.time);
@@ -312,7 +313,7 @@ impl<'a> ShownAuditLine<'a> {
         let outcome = shown(self.outcome);
         let request = format!("{}: {outcome}", request.join(" "));
         let columns = device.columns.unwrap_or(usize::MAX);
-        let mut lines = fill_lines(caller.iter().map(String::as_str), "  ", columns);
+        let mut lines = hanging_lines(caller.iter().map(String::as_str), "  ", columns);
         lines.extend(continuation_lines(&request, columns));
         // Colour comes last, because its codes have no width.
         let text = lines.join("\n");
@@ -351,6 +352,7 @@ mod tests {
         let narrow = ShownAuditLine::of("node-1", &line).render(OutputDevice::terminal(40));
         assert!(narrow.lines().all(|line| line.len() <= 40), "{narrow}");
         assert!(narrow.split_whitespace().eq(text.split_whitespace()), "{narrow}");
+        assert!(narrow.lines().skip(1).all(|line| line.starts_with("  ")), "{narrow}");
     }
 
     #[test]

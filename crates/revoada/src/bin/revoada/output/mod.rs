@@ -23,7 +23,7 @@ pub use style::{TextStyle, paint};
 #[cfg(test)]
 pub use table::tests::assert_fits;
 pub use table::{TableCell, TextTable};
-pub use wrapping::{continuation_lines, fill_lines, indented_paragraph};
+pub use wrapping::{continuation_lines, hanging_lines, indented_paragraph};
 
 use crate::failure::CliError;
 pub use crate::printable::printable;

@@ -20,6 +20,13 @@ pub fn continuation_lines(text: &str, columns: usize) -> Vec<String> {
     lines.map(|line| format!("{INDENT}{line}")).collect()
 }
 
+/// Joins parts into lines that fit `columns`, and indents all lines but the first.
+pub fn hanging_lines<'a>(parts: impl Iterator<Item = &'a str>, separator: &str, columns: usize) -> Vec<String> {
+    let mut lines = fill_lines(parts, separator, columns.saturating_sub(INDENT.len()));
+    lines.iter_mut().skip(1).for_each(|line| line.insert_str(0, INDENT));
+    lines
+}
+
 /// Splits a text between words into lines that fit `width`, at least one. A longer word has a line of its own.
 pub fn wrap_words(text: &str, width: usize) -> Vec<String> {
     fill_lines(text.split(' '), " ", width)
@@ -34,7 +41,7 @@ pub fn wrap_words_and_lists(text: &str, width: usize) -> Vec<String> {
 }
 
 /// Joins parts into lines that fit `width`, at least one. A longer part has a line of its own.
-pub fn fill_lines<'a>(parts: impl Iterator<Item = &'a str>, separator: &str, width: usize) -> Vec<String> {
+fn fill_lines<'a>(parts: impl Iterator<Item = &'a str>, separator: &str, width: usize) -> Vec<String> {
     let (mut lines, mut line) = (Vec::new(), String::new());
     for part in parts {
         if !line.is_empty() {
