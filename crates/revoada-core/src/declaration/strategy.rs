@@ -54,7 +54,7 @@ pub struct ConsensusStrategy {
     #[schemars(with = "DurationText")]
     pub heartbeat: Duration,
     /// The number of log entries after which a snapshot is taken, once the log has grown by 16 MiB and by the size of the
-    /// data. A log that outgrows the data by 128 MiB causes one sooner.
+    /// data with its history and earlier versions. A log that outgrows that size by 128 MiB causes one sooner.
     pub snapshot_interval: u64,
 }
 

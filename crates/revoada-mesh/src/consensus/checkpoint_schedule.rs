@@ -11,6 +11,7 @@ use std::sync::Arc;
 use openraft::async_runtime::watch::WatchReceiver;
 use revoada_core::error::ErrorChain;
 use revoada_core::limits;
+use revoada_core::machine::ReplicatedState;
 
 use super::checkpoint::CheckpointFolder;
 use super::log_store::LogStore;
@@ -37,6 +38,22 @@ impl Default for CheckpointRule {
             log_bytes_max: limits::CHECKPOINT_LOG_BYTES_MAX,
             entries_kept: limits::ENTRIES_KEPT_BEHIND_CHECKPOINT,
         }
+    }
+}
+
+/// The growth of the log since the last checkpoint.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct LogGrowth {
+    pub entries: u64,
+    pub bytes: u64,
+}
+
+impl CheckpointRule {
+    /// Returns true if a checkpoint of `state` is due. `interval` is the declared number of entries.
+    pub(super) fn is_due(&self, interval: u64, grown: LogGrowth, state: &ReplicatedState) -> bool {
+        let state_bytes = state.checkpoint_bytes();
+        (grown.entries >= interval && grown.bytes >= self.log_bytes_min.max(state_bytes))
+            || grown.bytes >= state_bytes.saturating_add(self.log_bytes_max)
     }
 }
 
@@ -73,10 +90,11 @@ impl<R: Runtime> CheckpointKeeper<R> {
         while applied.changed().await.is_ok() {
             let index = applied.borrow_and_update().index;
             self.release_entries(index);
-            let logged = found + self.log.engine().stats().bytes_written.saturating_sub(bytes_at);
-            let due = index.saturating_sub(asked_at) >= interval && logged >= rule.log_bytes_min;
-            let state_bytes = self.shared.read(|state| state.checkpoint_bytes());
-            if (due && logged >= state_bytes) || logged >= state_bytes.saturating_add(rule.log_bytes_max) {
+            let grown = LogGrowth {
+                entries: index.saturating_sub(asked_at),
+                bytes: found + self.log.engine().stats().bytes_written.saturating_sub(bytes_at),
+            };
+            if self.shared.read(|state| rule.is_due(interval, grown, state)) {
                 asked_at = index;
                 found = 0;
                 bytes_at = self.log.engine().stats().bytes_written;

@@ -1,5 +1,6 @@
 mod appending;
 mod checkpoint;
+mod checkpoint_schedule;
 mod cluster;
 mod leases;
 mod log_store;
