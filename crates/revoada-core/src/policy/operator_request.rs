@@ -43,8 +43,8 @@ pub enum OperatorRequestRefused {
     /// There is no quorum, so nothing can be committed.
     #[error("there is no quorum: nothing can be decided")]
     NoQuorum,
-    /// The initial members are not admitted yet.
-    #[error("the cluster is starting: not all of its initial members are admitted yet")]
+    /// Some initial members have not joined yet.
+    #[error("the cluster is starting: not all of its initial members have joined yet")]
     Forming,
     /// The cluster has a member list like etcd's, which alone decides who votes.
     #[error("the etcd API manages the members of this cluster: use `etcdctl member`")]

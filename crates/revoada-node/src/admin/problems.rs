@@ -46,27 +46,27 @@ pub(super) fn outage(
                 .to_owned()
         }
         false if has_roster && needed => {
-            "start its member. If too many members are lost permanently, restart a surviving one with \
+            "start its member. If too many members are permanently down, restart a surviving one with \
              --force-new-cluster"
                 .to_owned()
         }
         false if has_roster => {
-            "start its member. If it is lost permanently, replace it with `etcdctl member remove` and `member \
+            "start its member. If it is permanently down, replace it with `etcdctl member remove` and `member \
              add`"
                 .to_owned()
         }
         false if reaches_nobody => {
             "this machine cannot reach any other node: start them, or check its network. If they have new addresses, \
-             `revoada join --to ADDRESS` finds them; if they are lost permanently, see `revoada recover --help`"
+             `revoada join --to ADDRESS` finds them; if they are permanently down, see `revoada recover --help`"
                 .to_owned()
         }
         false if needed => {
-            "start its machine or its service. If too many voters are lost permanently, see `revoada recover \
+            "start its machine or its service. If too many voters are permanently down, see `revoada recover \
                             --help`"
                 .to_owned()
         }
         false => format!(
-            "start its machine or its service. If it is lost permanently, `revoada join-token create --replace {name}` \
+            "start its machine or its service. If it is permanently down, `revoada join-token create --replace {name}` \
              lets another machine replace it"
         ),
     };

@@ -371,7 +371,7 @@ pub(crate) async fn admit<R: Runtime>(
         .any(|initial_member| observed.roles.get(initial_member).is_none())
     {
         return Err(later(
-            &"the cluster is starting: not all of its initial members are admitted yet",
+            &"the cluster is starting: not all of its initial members have joined yet",
         ));
     }
     if driver

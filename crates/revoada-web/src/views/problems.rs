@@ -114,7 +114,7 @@ fn quorum(visit: &PageVisit) -> Option<PageProblem> {
         )),
         QuorumState::NoQuorum => Some(PageProblem::new(
             "Nothing can be written",
-            &format!("Start {down}. If a majority of the voters is lost permanently, see `revoada recover --help`."),
+            &format!("Start {down}. If a majority of the voters is permanently down, see `revoada recover --help`."),
         )),
     }
 }

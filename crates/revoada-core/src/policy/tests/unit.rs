@@ -177,7 +177,7 @@ fn a_request_before_the_bootstrap_is_refused() {
         .expect_err("nobody is admitted");
     assert_eq!(
         refused.to_string(),
-        "the cluster is starting: not all of its initial members are admitted yet"
+        "the cluster is starting: not all of its initial members have joined yet"
     );
 }
 

@@ -40,7 +40,7 @@ pub enum JoinTokenCommand {
 Examples:
   revoada join-token create                      one machine, within an hour
   revoada join-token create --ttl 24h --name db-1 --zone b
-  revoada join-token create --replace node-3     node-3's disk is lost
+  revoada join-token create --replace node-3     node-3's disk has failed
   revoada join-token create --uses 200 --from 10.4.0.0/16 --name 'rack4-{}'
 
 The new machine runs `revoada join`. Whoever has the token can add a machine,

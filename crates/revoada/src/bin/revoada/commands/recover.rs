@@ -20,7 +20,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// Recovers a cluster that has permanently lost its quorum
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Use this only if a majority of the voters is permanently lost. Writes that only
+Use this only if a majority of the voters is permanently down. Writes that only
 those voters had are lost. Choose the node with the highest applied index. A
 node that returns with such writes stops; remove it and join it again. If the
 cluster has committed many writes since, the node discards its lost writes
@@ -30,7 +30,7 @@ Example:
   revoada roles                                  shows APPLIED for each node
   revoada recover --quorum-lost --from node-3")]
 pub struct RecoverArguments {
-    /// Confirms that a majority of the voters is lost, and will not come back
+    /// Confirms that a majority of the voters is down, and will not come back
     #[arg(long, required = true)]
     pub quorum_lost: bool,
     /// Node to continue from, which becomes the only voter

@@ -37,7 +37,7 @@ Examples:
   revoada snapshot restore backup.snap --with-users
   revoada snapshot export-etcd etcd.db
 
-A restore replaces only the kinds of data that the snapshot contains. It ends
+A restore replaces only the kinds of data that the snapshot contains. It closes
 all watches with a reset. etcd snapshots can be inspected and restored too.
 
 The existing users, roles and tokens are kept, so that a revoked one does not

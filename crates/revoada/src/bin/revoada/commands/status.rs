@@ -142,8 +142,8 @@ pub fn upgrade_text(status: &ClusterStatus, device: OutputDevice) -> String {
         return String::new();
     };
     if upgrade.waits_for.is_empty() {
-        let ready =
-            "every node runs the new version: `revoada upgrade finish` ends the upgrade, until then each can roll back";
+        let ready = "every node runs the new version: `revoada upgrade finish` completes the upgrade; until then, \
+                     each can roll back";
         return paint(ready, TextStyle::Warn, device) + "\n";
     }
     let waits = upgrade.waits_for.iter().map(|outdated| {
@@ -464,7 +464,10 @@ node-3  worker         active  alive  standby  0    1m01s  0.1.0
             waits_for: Vec::new(),
         });
         let text = render(&status, OutputDevice::PLAIN);
-        assert!(text.contains("`revoada upgrade finish` ends the upgrade"), "{text}");
+        assert!(
+            text.contains("`revoada upgrade finish` completes the upgrade"),
+            "{text}"
+        );
     }
 
     #[test]
