@@ -1,8 +1,7 @@
 //! The commands of a page: what its ```` ```console ```` blocks type after `$ `.
 //!
-//! A block is a transcript. Lines without `$ ` are output, for people; they are not compared, since names, ports and times
-//! differ from run to run. Rejected: marking the lines that must be the same. What a command promises is tested beside
-//! the command.
+//! A block is a transcript. Lines without `$ ` are an extract of the output, which the command has to print in that order.
+//! Rejected: comparing all output, since names, ports and times differ from run to run.
 
 /// A block of commands.
 #[derive(Debug, PartialEq, Eq)]
@@ -25,6 +24,17 @@ pub struct PageCommand {
     pub text: String,
     /// It must exit with another code than 0.
     pub must_fail: bool,
+    /// The lines of its output that the page shows.
+    pub shown_output: Vec<String>,
+}
+
+impl PageCommand {
+    /// Returns the first shown line that `output` lacks, or has in another order. The width of columns may differ.
+    pub fn missing_line(&self, output: &str) -> Option<&str> {
+        let mut printed = output.lines();
+        let mut shown = self.shown_output.iter().map(String::as_str);
+        shown.find(|shown| !printed.any(|line| line.split_whitespace().eq(shown.split_whitespace())))
+    }
 }
 
 /// The comment that marks a command which must fail.
@@ -136,6 +146,9 @@ fn console(block: &FencedBlock<'_>, attributes: &str) -> Result<ConsoleBlock, St
     let mut lines = block.lines.iter().copied().enumerate().peekable();
     while let Some((index, line)) = lines.next() {
         let Some(first) = line.strip_prefix("$ ") else {
+            if let Some(command) = console.commands.last_mut().filter(|_| !line.trim().is_empty()) {
+                command.shown_output.push(line.to_owned());
+            }
             continue;
         };
         let mut text = first.to_owned();
@@ -160,6 +173,7 @@ fn console(block: &FencedBlock<'_>, attributes: &str) -> Result<ConsoleBlock, St
             line: block.line + 1 + index,
             must_fail: first.trim_end().ends_with(FAILS),
             text,
+            shown_output: Vec::new(),
         });
     }
     if console.commands.is_empty() {

@@ -42,15 +42,12 @@ const FOREIGN: [&str; 8] = [
     "RUST_LOG",
     "NO_COLOR",
 ];
-/// Lines of output that a failure shows, and characters of each.
-const SHOWN: usize = 12;
-const SHOWN_CHARS: usize = 240;
 
 /// The result of one command of a page.
 pub struct PageCommandOutcome {
     /// Its exit code, or the reason that it has none.
     pub end: CommandEnd,
-    /// The last lines that it printed.
+    /// Everything that it printed.
     pub output: String,
 }
 
@@ -124,7 +121,7 @@ impl PageSession {
         })
     }
 
-    /// Runs a command to its end, and gives the last lines that it printed too.
+    /// Runs a command to its end.
     pub fn run(&mut self, command: &str) -> Result<PageCommandOutcome> {
         let (call, log) = self.write(command)?;
         let end = match self.ask(&format!("{call}; echo $?"))? {
@@ -136,12 +133,12 @@ impl PageSession {
         };
         Ok(PageCommandOutcome {
             end,
-            output: tail(&log),
+            output: read_log(&log),
         })
     }
 
-    /// Starts a command that runs until Ctrl-C, and waits until it has printed what a reader would wait for. Gives the last
-    /// lines that it printed if it has ended by then.
+    /// Starts a command that runs until Ctrl-C, and waits until it has printed what a reader would wait for. Returns its
+    /// output if it has exited by then.
     pub fn start_background(&mut self, command: &str) -> Result<Option<String>> {
         let (call, log) = self.write(command)?;
         // Job control gives it a process group, and lets Ctrl-C reach it.
@@ -158,7 +155,7 @@ impl PageSession {
         }
         let runs = signal("0", &group)?;
         self.background.push(group);
-        Ok((!runs).then(|| tail(&log)))
+        Ok((!runs).then(|| read_log(&log)))
     }
 
     /// Ends the page: Ctrl-C for the commands in the background. Gives the command lines of processes that are still
@@ -263,15 +260,10 @@ fn command_line(pid: &str) -> String {
     String::from_utf8_lossy(&line).replace('\0', " ").trim_end().to_owned()
 }
 
-/// The last lines of a file.
-fn tail(log: &Path) -> String {
-    let text = fs::read(log).unwrap_or_default();
-    let text = String::from_utf8_lossy(&text);
-    let lines: Vec<String> = text
-        .lines()
-        .map(|line| line.chars().take(SHOWN_CHARS).collect())
-        .collect();
-    lines[lines.len().saturating_sub(SHOWN)..].join("\n")
+fn read_log(log: &Path) -> String {
+    String::from_utf8_lossy(&fs::read(log).unwrap_or_default())
+        .trim_end()
+        .to_owned()
 }
 
 #[cfg(test)]
