@@ -6,6 +6,7 @@
 
 mod console;
 mod elsewhere;
+mod mentions;
 mod reference;
 mod session;
 
@@ -55,7 +56,8 @@ Markers in a page:
   <!-- example: FILE -->   the next block must be identical to FILE
 
 A block of commands that never runs is an error. A page must stop every process
-that it starts.
+that it starts. The help of each `revoada …` within a sentence must list its
+flags.
 ";
 
 /// The arguments of the command.
@@ -115,6 +117,7 @@ fn check_pages(binary: &Path, peers: Option<&Path>, names: &[String]) -> Result<
     let mut report = DocsReport::default();
     for page in pages {
         check_examples(page, &mut report);
+        mentions::check(page, binary, &mut report)?;
         if page.path == DECLARATION {
             check_reference(page, binary, &mut report)?;
         }
