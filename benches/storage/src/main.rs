@@ -4,7 +4,8 @@
 //! is slower for a minute is slower for all. A group is appended, synced, waited for, and followed by the next: what a
 //! Raft node does. Every candidate gets what its manual names as durable (one `fdatasync` or the like per group).
 //!
-//! `storage-bench [FOLDER] [SECONDS]`: where to write (a folder on the disk in question), and how long a cell takes.
+//! Usage: `cargo run --release --manifest-path benches/storage/Cargo.toml -- [FOLDER] [SECONDS]`. FOLDER is on the disk
+//! to measure, and SECONDS is the duration of a cell.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;

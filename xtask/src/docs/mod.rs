@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Instant;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, anyhow, bail};
 use serde_json::Value;
 
 use crate::source::{self, SourceFile};
@@ -101,6 +101,25 @@ pub fn run(arguments: &DocsArguments) -> Result<bool> {
 /// Checks all pages with the program `binary` and the programs in the folder `peers`.
 pub fn check(binary: &Path, peers: Option<&Path>) -> Result<DocsReport> {
     check_pages(binary, peers, &[])
+}
+
+/// Runs the `console` blocks of a page that is not part of the manual. `programs` is added to the search path.
+pub fn run_transcript(page: &SourceFile, binary: &Path, programs: &Path) -> Result<DocsReport> {
+    let blocks: Result<Vec<_>, _> = console::blocks(&page.text).into_iter().collect();
+    let blocks = blocks.map_err(|error| anyhow!("{}:{}: {}", page.path, error.line, error.what))?;
+    let mut report = DocsReport::default();
+    run_page(page, &blocks, binary, Some(programs), &mut report)?;
+    Ok(report)
+}
+
+/// Returns the text of each block in `language` of a page of the manual. An error unless there are `N` of them.
+pub fn blocks_in<const N: usize>(page: &str, language: &str) -> Result<[String; N]> {
+    let text = fs::read_to_string(cargo::root().join(page)).with_context(|| format!("cannot read {page}"))?;
+    let blocks = console::fenced(&text)
+        .into_iter()
+        .filter(|block| block.info == language);
+    <[String; N]>::try_from(blocks.map(|block| block.lines.join("\n")).collect::<Vec<_>>())
+        .map_err(|found| anyhow!("{page} has {} blocks of {language}, not {N}", found.len()))
 }
 
 fn is_manual(path: &str) -> bool {

@@ -66,7 +66,8 @@ fn selectable_steps() -> Result<Vec<SelectableStep>> {
     add(&[MANUAL], None, &[Peers, TestProgram, ReleaseProgram]);
     add(&[ETCDS_OWN_TESTS], None, &[TestProgram, ReleaseProgram]);
     add(&[PLANTED_BUGS, STORAGE_BENCHMARK, GENERATED_CODE], long, &[]);
-    add(&packages::STEPS, long, &[]);
+    add(&packages::SELF_CONTAINED_STEPS, long, &[]);
+    add(&[packages::LIBRARY], long, &[ReleaseProgram]);
     add(&[RELEASE_BUILD, MANUAL_IN_CLONE], long, &[ReleaseProgram]);
     add(&[LONG_RUNS, KUBERNETES_OWN_TESTS], long, &[ReleaseProgram]);
     Ok(steps)
@@ -180,7 +181,7 @@ fn long_steps(report: &mut TestRunReport, suites: &CargoSuites) -> Result<()> {
         |report| etcds_own_tests(report, suites),
         |report| suites.planted_bugs(report),
     )?;
-    packages::check(report, &suites.target)?;
+    packages::check(report, &suites.target, suites.release.as_deref())?;
     outside_the_workspace(report, &suites.target)?;
     let Some(binary) = &suites.release else { return Ok(()) };
     manual_step(report, MANUAL_IN_CLONE, || docs::check_in_clone(binary, &suites.target))?;
@@ -409,7 +410,7 @@ mod tests {
 
     #[test]
     fn a_step_waits_only_for_the_builds_that_it_needs() {
-        for name in ["tidy", "packages", ".deb", "simulation", "generated code"] {
+        for name in ["tidy", "packages: build", ".deb", "simulation", "generated code"] {
             let needed = builds(&["--long", "--only", name]).unwrap();
             assert!(needed.peers.is_empty() && !needed.release && !needed.tests, "{name}");
         }

@@ -6,6 +6,7 @@
 
 mod cluster;
 mod image;
+mod library;
 mod machine;
 mod sources;
 
@@ -24,9 +25,10 @@ const BUILD: &str = "packages: build";
 const DEB: &str = "packages: the .deb";
 const IMAGE: &str = "packages: the image";
 const INSTALL: &str = "packages: cargo install";
-const LIBRARY: &str = "packages: the library";
+pub const LIBRARY: &str = "packages: the library";
 const CRATES: &str = "packages: the crates";
-pub const STEPS: [&str; 6] = [BUILD, DEB, IMAGE, INSTALL, LIBRARY, CRATES];
+/// The steps that build all that they need. [`LIBRARY`] also needs the program.
+pub const SELF_CONTAINED_STEPS: [&str; 5] = [BUILD, DEB, IMAGE, INSTALL, CRATES];
 
 /// Programs that these steps need, and the Debian packages that bring them.
 const TOOLS: [SystemTool; 3] = [
@@ -36,12 +38,14 @@ const TOOLS: [SystemTool; 3] = [
 ];
 
 /// Runs all of it, building to `target`. What cannot run here is reported with the reason.
-pub fn check(report: &mut TestRunReport, target: &Path) -> Result<()> {
+pub fn check(report: &mut TestRunReport, target: &Path, program: Option<&Path>) -> Result<()> {
     if [BUILD, DEB, IMAGE].iter().any(|name| report.wants(name)) {
         built_packages(report, target)?;
     }
     step(report, INSTALL, || judged(sources::install(target)))?;
-    step(report, LIBRARY, || judged(sources::library(target)))?;
+    if let Some(program) = program {
+        step(report, LIBRARY, || judged(library::check(target, program)))?;
+    }
     step(report, CRATES, || judged(sources::crates(target)))
 }
 

@@ -1,5 +1,4 @@
-//! The repository as others build it: `cargo install --git`, a program that uses the library by URL, and the crates as a
-//! registry would have them.
+//! The repository as others build it: `cargo install --git`, and the crates as a registry would have them.
 //!
 //! All are built without optimizations into a folder that they share, so that a second run compiles only this
 //! repository's crates again. Cargo would keep those too: it takes the files of one URL or version for unchanged.
@@ -17,10 +16,6 @@ use crate::test::passed;
 /// The folder of a clone with files.
 const CHECKOUT: &str = "checkout";
 
-/// The program of docs/library.md, and the line of its output that shows that the cluster has worked.
-const PROGRAM: &str = "crates/revoada/examples/embedded.rs";
-const OUTPUT: &str = "ConfigMap hello is at revision ";
-
 /// Installs the program by the URL of a clone, and runs it.
 pub fn install(target: &Path) -> Result<Result<String, String>> {
     let folder = OutsideFolder::prepare(target)?;
@@ -35,38 +30,6 @@ pub fn install(target: &Path) -> Result<Result<String, String>> {
     Ok(match version.trim() == concat!("revoada ", env!("CARGO_PKG_VERSION")) {
         true => Ok(version.trim().to_owned()),
         false => Err(format!("the installed program prints {version:?}")),
-    })
-}
-
-/// Builds and runs a program outside of the checkout that uses the library by the URL of a clone.
-pub fn library(target: &Path) -> Result<Result<String, String>> {
-    let folder = OutsideFolder::prepare(target)?;
-    let program = folder.path.join("program");
-    fs::create_dir_all(program.join("src")).context("cannot create the folder of a program")?;
-    let root = cargo::root();
-    let manifest = format!(
-        "[package]\nname = \"program\"\nedition = \"2024\"\n\n[dependencies]\n\
-         revoada = {{ git = \"{}\", default-features = false }}\n\
-         tokio = {{ version = \"1\", features = [\"macros\", \"rt\", \"signal\"] }}\n\n[workspace]\n",
-        folder.url()
-    );
-    fs::write(program.join("Cargo.toml"), manifest).context("cannot write the program's manifest")?;
-    // Versions that are on this machine already.
-    fs::copy(root.join("Cargo.lock"), program.join("Cargo.lock")).context("cannot copy Cargo.lock")?;
-    fs::copy(root.join(PROGRAM), program.join("src/main.rs")).with_context(|| format!("cannot copy {PROGRAM}"))?;
-    let output = folder
-        .cargo(&["run", "--manifest-path"])
-        .arg(program.join("Cargo.toml"))
-        .stderr(std::process::Stdio::inherit())
-        .output()
-        .context("cannot start cargo run")?;
-    let printed = String::from_utf8_lossy(&output.stdout).into_owned();
-    Ok(match output.status.success() && printed.contains(OUTPUT) {
-        true => Ok(printed.lines().next().unwrap_or_default().to_owned()),
-        false => Err(format!(
-            "the program exited with {} and printed {printed:?}",
-            output.status
-        )),
     })
 }
 
@@ -89,13 +52,13 @@ fn git_clone(options: &[&str], from: &Path, to: &Path) -> Result<()> {
 }
 
 /// A folder with a clone, and with a home of cargo that keeps what it fetches from there.
-struct OutsideFolder {
-    path: PathBuf,
+pub struct OutsideFolder {
+    pub path: PathBuf,
 }
 
 impl OutsideFolder {
     /// Makes the folder, with a clone of the last commit.
-    fn prepare(target: &Path) -> Result<Self> {
+    pub fn prepare(target: &Path) -> Result<Self> {
         let folder = Self {
             path: target.join("outside"),
         };
@@ -126,11 +89,13 @@ impl OutsideFolder {
         self.path.join("revoada.git")
     }
 
-    fn url(&self) -> String {
+    /// Returns the URL of the clone.
+    pub fn url(&self) -> String {
         format!("file://{}", self.repository().display())
     }
 
-    fn cargo(&self, arguments: &[&str]) -> Command {
+    /// Returns a cargo command that uses the home and the build of this folder.
+    pub fn cargo(&self, arguments: &[&str]) -> Command {
         let mut command = cargo::command(&self.path.join("target"), arguments);
         command
             .current_dir(&self.path)
