@@ -41,8 +41,8 @@ pub(super) fn outage(
                 .to_owned()
         }
         false if has_roster && reaches_nobody => {
-            "this machine cannot reach any other member: start them, or check its network. If they are lost \
-             permanently, restart this member with --force-new-cluster"
+            "this machine cannot reach any other member: start them, or check its network. If they are \
+             permanently down, restart this member with --force-new-cluster"
                 .to_owned()
         }
         false if has_roster && needed => {
@@ -62,7 +62,7 @@ pub(super) fn outage(
         }
         false if needed => {
             "start its machine or its service. If too many voters are permanently down, see `revoada recover \
-                            --help`"
+             --help`"
                 .to_owned()
         }
         false => format!(
