@@ -53,7 +53,8 @@ impl GoModule {
         for (at, (name, package)) in names.iter().zip(self.packages).enumerate() {
             let mut words = match self.tests {
                 None => vec!["build"],
-                Some(tag) => vec!["test", "-c", "-tags", tag],
+                // `go vet` would analyse every dependency of other people's tests.
+                Some(tag) => vec!["test", "-c", "-vet=off", "-tags", tag],
             };
             words.extend(["-ldflags", &flags]);
             if let Some(pin) = self.pins.get(at) {
