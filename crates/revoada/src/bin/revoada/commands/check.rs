@@ -164,6 +164,11 @@ fn render(verdict: &DeclarationValidation, device: OutputDevice) -> String {
         )),
         None => text.push_str("the declaration is invalid: no cluster can be started from it\n"),
     }
+    let is_other_kind =
+        |finding: &DeclarationFinding| finding.path == "kind" && finding.code == FindingCode::UnknownName;
+    if verdict.findings.iter().any(is_other_kind) {
+        text.push_str("hint: to validate resources, run `revoada apply --dry-run -f FILE`\n");
+    }
     text
 }
 
@@ -225,6 +230,16 @@ mod tests {
         assert_eq!(missing("cert: c, passwordFile: p"), ["backend.key", "backend.user"]);
         assert_eq!(missing("key: k, user: u"), ["backend.cert", "backend.passwordFile"]);
         assert!(missing("cert: c, key: k").is_empty());
+    }
+
+    #[test]
+    fn only_a_document_of_another_kind_gets_the_hint_for_resources() {
+        let has_hint = |text: &str| {
+            let verdict = check_for_start(text.as_bytes(), Some(DeclarationFormat::Yaml)).unwrap();
+            render(&verdict, OutputDevice::PLAIN).contains("`revoada apply --dry-run -f FILE`")
+        };
+        assert!(has_hint("{apiVersion: apps/v1, kind: Deployment}"));
+        assert!(!has_hint("{apiVersion: apps/v1, kind: Cluster}"));
     }
 
     #[test]

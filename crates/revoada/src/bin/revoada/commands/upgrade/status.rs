@@ -154,8 +154,11 @@ impl<'a> UpgradeProgress<'a> {
 
     fn render_versions(&self, device: OutputDevice) -> String {
         let mut table = TextTable::new(&["NODE", "VERSION", "STATE"]);
-        for node in self.nodes.iter().chain(&self.untrusted) {
+        let nodes = self.nodes.iter().chain(&self.untrusted);
+        let is_upgrading = self.unfinished.is_some() || nodes.clone().any(|node| !node.upgraded);
+        for node in nodes {
             let (state, style) = match node.upgraded {
+                true if !is_upgrading => ("up to date", TextStyle::Good),
                 true => ("upgraded", TextStyle::Good),
                 false if self.next == Some(node.name) => ("next", TextStyle::Warn),
                 false if node.version.is_empty() => ("unknown", TextStyle::Dim),
@@ -202,6 +205,18 @@ mod tests {
     use super::*;
     use crate::commands::status::tests::{example, untrusted};
     use crate::output::assert_fits;
+
+    #[test]
+    fn nodes_are_called_upgraded_only_during_an_upgrade() {
+        let mut seen = example();
+        seen.cluster.upgrade = None;
+        seen.nodes.iter_mut().for_each(|node| node.version = VERSION.to_owned());
+        let text = UpgradeProgress::of(&seen).render(OutputDevice::PLAIN);
+        assert!(text.contains("up to date") && !text.contains("upgraded"), "{text}");
+        seen.nodes[0].version = "0.1.0".to_owned();
+        let text = UpgradeProgress::of(&seen).render(OutputDevice::PLAIN);
+        assert!(text.contains("upgraded") && !text.contains("up to date"), "{text}");
+    }
 
     #[test]
     fn nodes_that_do_not_vote_are_upgraded_first_and_the_leader_last_of_those_that_live() {
