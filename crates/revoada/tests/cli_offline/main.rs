@@ -119,6 +119,20 @@ fn an_invalid_declaration_exits_1_and_lists_all_errors() {
 }
 
 #[test]
+fn only_a_manifest_gets_the_hint_for_resources() {
+    let has_hint = |text: &str| {
+        let ran = Folder::new().run_with(&["check", "-"], text.as_bytes());
+        assert_ne!(ran.code, 0, "{text}");
+        (ran.stdout + &ran.stderr).contains("hint: to validate resources, run `revoada apply --dry-run")
+    };
+    let manifest = "apiVersion: apps/v1\nkind: Deployment\nmetadata: { name: a }\n";
+    assert!(has_hint(manifest));
+    assert!(has_hint(&format!("{manifest}---\n{manifest}")));
+    assert!(!has_hint(&DECLARATION.replace("kind: Cluster", "kind: cluster")));
+    assert!(!has_hint(&format!("{DECLARATION}name: [\n")));
+}
+
+#[test]
 fn an_unsupported_value_does_not_hide_the_errors_of_the_backend() {
     let text =
         DECLARATION.replace("homelab-3node", "{name: lab, placement: latency-aware}") + "backend: {kind: memory}\n";

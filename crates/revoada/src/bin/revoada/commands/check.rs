@@ -49,10 +49,28 @@ pub fn run(context: &CommandContext, arguments: &CheckArguments) -> CommandOutco
     }
     let file = arguments.file.as_deref();
     let file = file.ok_or_else(|| CliError::invalid("name a declaration: `revoada check FILE`"))?;
-    let verdict = judge(file, check_for_start)?;
+    let hint = is_manifest(file)?.then_some("to validate resources, run `revoada apply --dry-run -f FILE`");
+    let verdict = judge(file, check_for_start).map_err(|error| match hint {
+        Some(hint) => error.hint(hint),
+        None => error,
+    })?;
     let device = context.out.device();
-    context.out.value(&verdict, || render(&verdict, device))?;
+    let hint = hint.map(|hint| format!("hint: {hint}\n")).unwrap_or_default();
+    context.out.value(&verdict, || render(&verdict, device) + &hint)?;
     Ok(CommandExit::of_answer(verdict.declaration.is_some()))
+}
+
+/// Returns true if a file has well-formed documents of other kinds, and no declaration.
+fn is_manifest(file: &Path) -> Result<bool, CliError> {
+    let bytes = files::read(file)?;
+    let format = file.to_str().and_then(DeclarationFormat::from_file_name);
+    let is_other_kind =
+        |finding: &DeclarationFinding| finding.path == "kind" && finding.code == FindingCode::UnknownName;
+    Ok(!declaration::is_declaration(&bytes, format)
+        && match declaration::check(&bytes, format) {
+            Ok(verdict) => verdict.findings.iter().any(is_other_kind),
+            Err(error) => matches!(error, DeclarationSyntaxError::SeveralDocuments { .. }),
+        })
 }
 
 /// Reads and validates the declaration of a new cluster.
@@ -164,11 +182,6 @@ fn render(verdict: &DeclarationValidation, device: OutputDevice) -> String {
         )),
         None => text.push_str("the declaration is invalid: no cluster can be started from it\n"),
     }
-    let is_other_kind =
-        |finding: &DeclarationFinding| finding.path == "kind" && finding.code == FindingCode::UnknownName;
-    if verdict.findings.iter().any(is_other_kind) {
-        text.push_str("hint: to validate resources, run `revoada apply --dry-run -f FILE`\n");
-    }
     text
 }
 
@@ -230,16 +243,6 @@ mod tests {
         assert_eq!(missing("cert: c, passwordFile: p"), ["backend.key", "backend.user"]);
         assert_eq!(missing("key: k, user: u"), ["backend.cert", "backend.passwordFile"]);
         assert!(missing("cert: c, key: k").is_empty());
-    }
-
-    #[test]
-    fn only_a_document_of_another_kind_gets_the_hint_for_resources() {
-        let has_hint = |text: &str| {
-            let verdict = check_for_start(text.as_bytes(), Some(DeclarationFormat::Yaml)).unwrap();
-            render(&verdict, OutputDevice::PLAIN).contains("`revoada apply --dry-run -f FILE`")
-        };
-        assert!(has_hint("{apiVersion: apps/v1, kind: Deployment}"));
-        assert!(!has_hint("{apiVersion: apps/v1, kind: Cluster}"));
     }
 
     #[test]

@@ -155,7 +155,8 @@ impl<'a> UpgradeProgress<'a> {
     fn render_versions(&self, device: OutputDevice) -> String {
         let mut table = TextTable::new(&["NODE", "VERSION", "STATE"]);
         let nodes = self.nodes.iter().chain(&self.untrusted);
-        let is_upgrading = self.unfinished.is_some() || nodes.clone().any(|node| !node.upgraded);
+        let is_behind = |node: &NodeVersion<'_>| !node.upgraded && !node.version.is_empty();
+        let is_upgrading = self.unfinished.is_some() || nodes.clone().any(is_behind);
         for node in nodes {
             let (state, style) = match node.upgraded {
                 true if !is_upgrading => ("up to date", TextStyle::Good),
@@ -211,6 +212,7 @@ mod tests {
         let mut seen = example();
         seen.cluster.upgrade = None;
         seen.nodes.iter_mut().for_each(|node| node.version = VERSION.to_owned());
+        seen.nodes[1].version.clear();
         let text = UpgradeProgress::of(&seen).render(OutputDevice::PLAIN);
         assert!(text.contains("up to date") && !text.contains("upgraded"), "{text}");
         seen.nodes[0].version = "0.1.0".to_owned();
