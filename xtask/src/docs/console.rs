@@ -3,6 +3,9 @@
 //! A block is a transcript. Lines without `$ ` are an extract of the output, which the command has to print in that order.
 //! Rejected: comparing all output, since names, ports and times differ from run to run.
 
+/// The need of a block whose commands are cargo's.
+pub const CLONE: &str = "a clone of this repository";
+
 /// A block of commands.
 #[derive(Debug, PartialEq, Eq)]
 pub struct ConsoleBlock {
@@ -179,6 +182,10 @@ fn console(block: &FencedBlock<'_>, attributes: &str) -> Result<ConsoleBlock, St
     if console.commands.is_empty() {
         return Err("a block of `console` has no line that begins with `$ `".to_owned());
     }
+    let shows_output = console.commands.iter().any(|command| !command.shown_output.is_empty());
+    if shows_output && (console.background || console.needs.as_deref() == Some(CLONE)) {
+        return Err("the output of commands in the background or in a clone is not compared; remove it".to_owned());
+    }
     Ok(console)
 }
 
@@ -243,6 +250,7 @@ mod tests {
             ("```\n$ ls\n```", 1),
             ("```console needs=\"a\" test=\"b\"\n$ a\n```", 1),
             ("a\n```console\nls\n```", 2),
+            ("```console background\n$ a\nb\n```", 1),
             ("```console foreground\n$ a\n```", 1),
             ("```console\n$ cat <<END\na\n```", 1),
         ] {

@@ -9,13 +9,10 @@ use std::process::Stdio;
 
 use anyhow::{Context, Result, anyhow, ensure};
 
-use super::console::{self, ConsoleBlock};
+use super::console::{self, CLONE, ConsoleBlock};
 use super::{DocsReport, is_manual};
 use crate::source::{self, SourceFile};
 use crate::{cargo, test};
-
-/// The need of a block whose commands are cargo's.
-pub const CLONE: &str = "a clone of this repository";
 
 /// The programs that a block may need: those that a machine for tests has. Any other need would never be met.
 const PROGRAMS: [&str; 9] = [

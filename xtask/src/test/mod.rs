@@ -414,7 +414,7 @@ mod tests {
             let needed = builds(&["--long", "--only", name]).unwrap();
             assert!(needed.peers.is_empty() && !needed.release && !needed.tests, "{name}");
         }
-        let both = builds(&["--long", "--only", "packages", "--only", "long runs"]).unwrap();
+        let both = builds(&["--long", "--only", "packages: build", "--only", "long runs"]).unwrap();
         assert!(both.release && both.peers.is_empty());
         let bridge = builds(&["--only", "bridge systemd, ignored"]).unwrap();
         assert_eq!(bridge.peers, peers::usual_names());

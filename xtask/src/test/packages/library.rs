@@ -16,7 +16,8 @@ const PAGE: &str = "docs/library.md";
 /// Runs the programs. The node's files are those of docs/machines.md, in the folder in which the client looks for it.
 const TRANSCRIPT: &str = r#"
 ```console
-$ library-embedded | grep 'ConfigMap hello is at revision '
+$ library-embedded > output
+$ grep 'ConfigMap hello is at revision ' output
 $ cat > cluster.yaml <<'END'
 apiVersion: revoada.dev/v1
 kind: Cluster
