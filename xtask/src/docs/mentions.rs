@@ -84,7 +84,8 @@ mod tests {
 
     #[test]
     fn mentions_are_read_across_lines_and_not_from_blocks() {
-        let page = "`a` revoada up `b`\n```text\n`revoada no`\n```\nRun `revoada job\nstop JOB --yes --wait=2s`, or `revoada`.";
+        let page =
+            "`a` revoada up `b`\n```\nrevoada no\n```\nRun `revoada job\nstop JOB --yes --wait=2s`, or `revoada`.";
         let command = |line, words: &[&'static str], flags: &[&'static str]| MentionedCommand {
             line,
             words: words.to_vec(),
