@@ -258,7 +258,7 @@ impl<'a> DeclarationValidator<'a> {
                 FindingCode::SignaturePromiseUnmet,
                 REQUIRES_SIGNATURE,
                 "the API guarantees an operator's signature on every attested change, and the strategy requires none",
-                "set strategy.attestation.operatorSignature to true, or remove it here",
+                "remove it: this version does not ask an operator for a signature",
             );
         }
         let (kind, backend_kind) = (face.kind(), backend.kind());
