@@ -17,6 +17,7 @@ use revoada_store::admin::declaring::{DeclarationRequest, PlannedDeclaration};
 
 use super::{NodeAdmin, forwarding};
 use crate::driver::RoleDriver;
+use crate::joining::admit::single_node_backend;
 use crate::refusal::LeaderRefusal;
 use crate::request_codes::DECLARE;
 
@@ -101,6 +102,16 @@ fn prepare<R: Runtime>(
     let nodes = planned.count_after(observed.roles.staying());
     let has_node = |name: &str| observed.roles.by_name(name).is_some() || planned.added.iter().any(|one| one == name);
     let differences = compare(&in_force, next, nodes, has_node)?;
+    let least = next.topology_ref().nodes_min();
+    let topology = next.topology_ref().name();
+    let lacks_nodes = nodes < least && in_force.topology_ref().name() != topology;
+    if let Some(backend) = single_node_backend(driver).filter(|_| lacks_nodes) {
+        let why = format!(
+            "the topology {topology} needs {least} nodes, but the backend {backend} stores its data on a single node: \
+             create a cluster with the backend openraft, and copy the resources with `revoada migrate`"
+        );
+        return Err(LeaderRefusal::new(ErrorKind::Invalid, why));
+    }
     if next.face().kind() == FaceKind::Nomad
         && driver.consensus.read(ReplicatedState::feature_level) < FeatureLevel::JOBS
     {
@@ -123,9 +134,7 @@ fn prepare<R: Runtime>(
         removed,
         mut why,
     } = rehearse(&observed, &intent, planned, now_ms);
-    let least = next.topology_ref().nodes_min();
-    if nodes < least && in_force.topology_ref().name() != next.topology_ref().name() {
-        let topology = next.topology_ref().name();
+    if lacks_nodes {
         why.push(format!(
             "{topology} is for {least} nodes or more, and the cluster has {nodes}"
         ));

@@ -175,6 +175,20 @@ fn commands_that_need_a_valid_declaration_print_each_error_once() {
 }
 
 #[test]
+fn no_cluster_is_created_with_half_a_credential() {
+    let folder = Folder::new();
+    let backend = "backend: {kind: etcd, endpoints: ['127.0.0.1:1'], user: root}\n";
+    let file = folder.write("cluster.yaml", &(DECLARATION.to_owned() + backend));
+    let ran = folder.run(&["up", "--detach", "--declaration", &file]);
+    assert_eq!(ran.code, 1, "{}", ran.stderr);
+    assert!(
+        ran.stderr.contains("backend.passwordFile[missing-field]"),
+        "{}",
+        ran.stderr
+    );
+}
+
+#[test]
 fn check_reports_components_missing_from_the_declared_folder() {
     let folder = Folder::new();
     let text = DECLARATION.replace("kind: pure-raft", "kind: kubernetes, programs: /nowhere");

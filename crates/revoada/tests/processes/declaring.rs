@@ -175,7 +175,34 @@ fn no_machine_joins_a_cluster_whose_backend_is_on_one_node() {
         let refusal = machine.refuses(&["join-token", "create"], "");
         assert!(refusal.contains(&format!("the backend {name} stores")), "{refusal}");
         assert!(!printed.contains("join"), "{printed}");
+        let refusal = machine.refuses(&["apply", "--yes", "-f", "-"], &for_three_nodes(backend));
+        assert!(refusal.contains("quorum-3m needs 3 nodes"), "{refusal}");
     }
+}
+
+fn for_three_nodes(backend: &str) -> String {
+    solo_declaration(backend)
+        .replace("size: 1", "size: 3")
+        .replace("solo", "quorum-3m")
+}
+
+#[test]
+fn init_refuses_what_check_refuses_before_it_writes_anything() {
+    let site = Site::new();
+    let machine = site.machine("a");
+    let half_a_credential = solo_declaration("{kind: etcd, endpoints: ['127.0.0.1:1'], user: root}");
+    let jobs_in_memory = solo_declaration("{kind: memory}").replace("pure-raft", "nomad");
+    for (declaration, error) in [
+        (half_a_credential, "`user` needs `passwordFile`"),
+        (jobs_in_memory, "with the backend openraft only"),
+        (for_three_nodes("{kind: memory}"), "this declaration needs 3 nodes"),
+    ] {
+        let refusal = machine.refuses(&INIT, &declaration);
+        assert!(refusal.contains(error), "{refusal}");
+        assert!(!machine.folder.join("node.yaml").exists(), "{error}");
+    }
+    machine.does(&INIT, &solo_declaration("{kind: memory}"));
+    assert!(machine.folder.join("node.yaml").exists());
 }
 
 #[test]

@@ -50,7 +50,7 @@ pub fn run(context: &CommandContext, arguments: &CheckArguments) -> CommandOutco
     let file = arguments.file.as_deref();
     let file = file.ok_or_else(|| CliError::invalid("name a declaration: `revoada check FILE`"))?;
     let hint = is_manifest(file)?.then_some("to validate resources, run `revoada apply --dry-run -f FILE`");
-    let verdict = judge(file, check_for_start).map_err(|error| match hint {
+    let verdict = judge(file, check_on_this_machine).map_err(|error| match hint {
         Some(hint) => error.hint(hint),
         None => error,
     })?;
@@ -73,9 +73,14 @@ fn is_manifest(file: &Path) -> Result<bool, CliError> {
         })
 }
 
-/// Reads and validates the declaration of a new cluster.
+/// Reads and validates the declaration of a new cluster. The caller checks its number of nodes against the backend.
 pub fn read(file: &Path) -> Result<DeclarationValidation, CliError> {
-    judge(file, declaration::check)
+    judge(file, |bytes, format| check_new(bytes, format, credential_errors))
+}
+
+/// Reads and validates the declaration of a new cluster whose nodes join later.
+pub fn read_growing(file: &Path) -> Result<DeclarationValidation, CliError> {
+    judge(file, |bytes, format| check_new(bytes, format, start_errors))
 }
 
 /// Reads and validates the declaration of a cluster that exists, or might.
@@ -97,21 +102,37 @@ fn judge(file: &Path, judge: Judge) -> Result<DeclarationValidation, CliError> {
     })
 }
 
-/// Validates the declaration of a new cluster, and adds the errors that would keep its nodes from starting.
-fn check_for_start(
+/// Validates the declaration of a new cluster, and looks for the Kubernetes components that it names.
+fn check_on_this_machine(
     bytes: &[u8],
     format: Option<DeclarationFormat>,
 ) -> Result<DeclarationValidation, DeclarationSyntaxError> {
+    check_new(bytes, format, |declaration| {
+        [program_errors(&declaration.face().spec), start_errors(declaration)].concat()
+    })
+}
+
+/// Validates the declaration of a new cluster, and adds the errors that `further_errors` finds.
+fn check_new(
+    bytes: &[u8],
+    format: Option<DeclarationFormat>,
+    further_errors: fn(&ClusterDeclaration) -> Vec<DeclarationFinding>,
+) -> Result<DeclarationValidation, DeclarationSyntaxError> {
     let mut verdict = declaration::check(bytes, format)?;
-    // The rules for an existing cluster tolerate unsupported values, so these do not hide the errors below.
+    // The rules for an existing cluster tolerate unsupported values, so these do not hide the further errors.
     if let Some(usable) = declaration::check_existing(bytes, format)?.declaration {
-        let mut errors = program_errors(&usable.face().spec);
-        errors.extend(credential_errors(&usable.backend().config));
-        errors.extend(support_error(&usable));
+        let errors = further_errors(&usable);
         verdict.declaration.take_if(|_| !errors.is_empty());
         verdict.findings.extend(errors);
     }
     Ok(verdict)
+}
+
+/// Returns the errors that keep the declared cluster from starting on any machine.
+fn start_errors(declaration: &ClusterDeclaration) -> Vec<DeclarationFinding> {
+    let mut errors = credential_errors(declaration);
+    errors.extend(support_error(declaration));
+    errors
 }
 
 /// Returns the errors in the folder of Kubernetes components that an API names, if it names one.
@@ -124,14 +145,14 @@ fn program_errors(face: &FaceSpec) -> Vec<DeclarationFinding> {
 
 /// Returns the errors for half a credential of etcd, with which no node can start. The declaration's own rules allow it,
 /// because the log of a cluster may contain such a change.
-fn credential_errors(backend: &BackendConfig) -> Vec<DeclarationFinding> {
+fn credential_errors(declaration: &ClusterDeclaration) -> Vec<DeclarationFinding> {
     let BackendConfig::Etcd {
         cert,
         key,
         user,
         password_file,
         ..
-    } = backend
+    } = &declaration.backend().config
     else {
         return Vec::new();
     };
@@ -153,12 +174,24 @@ fn credential_errors(backend: &BackendConfig) -> Vec<DeclarationFinding> {
 
 /// Returns the error that this build cannot start the declared cluster, with its smallest number of nodes.
 fn support_error(declaration: &ClusterDeclaration) -> Option<DeclarationFinding> {
-    let message = revoada::node::unserved(declaration, nodes_min(declaration))?;
+    let nodes = nodes_min(declaration);
+    revoada::node::unserved(declaration, nodes)?;
+    let backend = declaration.backend().kind();
+    let (message, remedy) = match revoada::node::unserved(declaration, 1) {
+        Some(message) => (
+            message,
+            "the backend openraft supports every topology, and the APIs pure-raft, etcd, kubernetes and nomad",
+        ),
+        None => (
+            format!("the backend {backend} stores its data on a single node, but this declaration needs {nodes} nodes"),
+            "declare the backend openraft, or the topology solo with one voter",
+        ),
+    };
     Some(DeclarationFinding::new(
         FindingCode::NotServed,
         "backend.kind",
         message,
-        "the backend openraft supports every topology, and the APIs pure-raft, etcd, kubernetes and nomad",
+        remedy,
     ))
 }
 
@@ -236,7 +269,7 @@ mod tests {
                 "{{apiVersion: revoada.dev/v1, kind: Cluster, name: a, strategy: homelab-3node, face: {{kind: pure-raft}}, \
                  topology: {{kind: quorum-3m}}, backend: {{kind: etcd, endpoints: ['etcd:2379'], {fields}}}}}"
             );
-            let verdict = check_for_start(text.as_bytes(), Some(DeclarationFormat::Yaml)).unwrap();
+            let verdict = check_on_this_machine(text.as_bytes(), Some(DeclarationFormat::Yaml)).unwrap();
             assert_eq!(verdict.declaration.is_some(), verdict.findings.is_empty());
             Vec::from_iter(verdict.findings.into_iter().map(|finding| finding.path))
         };

@@ -294,7 +294,7 @@ pub fn note_reboots(folders: &MachineFolders, boots: bool) {
 
 fn declaration(arguments: &InitArguments) -> Result<ClusterDeclaration, CliError> {
     if let Some(file) = &arguments.declaration {
-        return declaration_file::accept(check::read(file)?);
+        return declaration_file::accept(check::read_growing(file)?);
     }
     let mut draft = prescribed_for(TOPOLOGY, usize::from(u8::MAX))
         .map_err(|error| CliError::because(error.kind(), "the cluster cannot be created", &error))?;
