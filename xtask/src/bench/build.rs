@@ -9,6 +9,10 @@ use super::page::{BenchmarkRow, PromisedBound};
 use super::{BenchmarkRun, process};
 use crate::cargo;
 
+/// The goal in minutes of processor time: half of the 28 that commit 43ec310 takes on the machine for which it was set.
+/// On another processor, build that commit too and compare the ratio.
+const PROCESSOR_MINUTES_MAX: f64 = 14.0;
+
 /// Builds the program in an empty folder.
 pub fn measure(bench: &BenchmarkRun) -> Result<Vec<BenchmarkRow>> {
     let target = bench.base.join("clean-build");
@@ -32,7 +36,7 @@ pub fn measure(bench: &BenchmarkRun) -> Result<Vec<BenchmarkRow>> {
         ),
         row(
             "first release build: processor time, min",
-            PromisedBound::AtMost(14.0),
+            PromisedBound::AtMost(PROCESSOR_MINUTES_MAX),
             cpu_us / 60e6,
         ),
         row(
