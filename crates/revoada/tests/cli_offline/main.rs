@@ -175,6 +175,14 @@ fn commands_that_need_a_valid_declaration_print_each_error_once() {
 }
 
 #[test]
+fn up_does_not_advise_one_node_if_the_topology_needs_three() {
+    let folder = Folder::new();
+    let file = folder.write("cluster.yaml", &(DECLARATION.to_owned() + "backend: {kind: memory}\n"));
+    let ran = folder.run(&["up", "--declaration", &file]);
+    assert!(ran.stderr.contains("or the topology solo"), "{}", ran.stderr);
+}
+
+#[test]
 fn no_cluster_is_created_with_half_a_credential() {
     let folder = Folder::new();
     let backend = "backend: {kind: etcd, endpoints: ['127.0.0.1:1'], user: root}\n";

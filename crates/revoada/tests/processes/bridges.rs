@@ -128,6 +128,12 @@ async fn a_node_refuses_a_declaration_with_a_wrong_password_for_its_etcd() {
     machine.does(&["init", "--declaration", "/dev/stdin"], &declared("first", "right"));
     let refusal = machine.refuses(&["apply", "--yes", "-f", "-"], &declared("second", "wrong"));
     assert!(refusal.contains("authentication failed"), "{refusal}");
+    let half = solo_declaration(&format!(
+        "{{kind: etcd, endpoints: ['http://{}'], user: root}}",
+        etcd.address()
+    ));
+    let refusal = machine.refuses(&["apply", "--dry-run", "-f", "-"], &half);
+    assert!(refusal.contains("`user` needs `passwordFile`"), "{refusal}");
     machine.does(&["apply", "-f", "-"], "{kind: ConfigMap, metadata: {name: written}}");
     machine.does(&["apply", "--yes", "-f", "-"], &declared("second", "right"));
     machine.does(&["get", "ConfigMap", "written"], "");

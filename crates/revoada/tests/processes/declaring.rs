@@ -187,7 +187,7 @@ fn for_three_nodes(backend: &str) -> String {
 }
 
 #[test]
-fn init_refuses_what_check_refuses_before_it_writes_anything() {
+fn init_refuses_a_backend_that_cannot_serve_the_declaration_before_it_writes_anything() {
     let site = Site::new();
     let machine = site.machine("a");
     let half_a_credential = solo_declaration("{kind: etcd, endpoints: ['127.0.0.1:1'], user: root}");

@@ -7,6 +7,7 @@ use revoada_core::declaration::{
     self, BackendConfig, ClusterDeclaration, DeclarationFinding, DeclarationFormat, DeclarationSyntaxError,
     DeclarationValidation, FaceSpec, FindingCode, FindingSeverity,
 };
+use revoada_core::error::ErrorKind;
 use serde_json::json;
 
 use super::files;
@@ -73,14 +74,20 @@ fn is_manifest(file: &Path) -> Result<bool, CliError> {
         })
 }
 
-/// Reads and validates the declaration of a new cluster. The caller checks its number of nodes against the backend.
+/// Reads and validates the declaration of a new cluster. Call [`must_be_supported`] before starting it.
 pub fn read(file: &Path) -> Result<DeclarationValidation, CliError> {
     judge(file, |bytes, format| check_new(bytes, format, credential_errors))
 }
 
-/// Reads and validates the declaration of a new cluster whose nodes join later.
-pub fn read_growing(file: &Path) -> Result<DeclarationValidation, CliError> {
-    judge(file, |bytes, format| check_new(bytes, format, start_errors))
+/// Refuses a cluster that this build cannot start. Advises fewer nodes only if the declaration allows them.
+pub fn must_be_supported(declaration: &ClusterDeclaration, nodes: usize) -> Result<(), CliError> {
+    let Some(reason) = revoada::node::unserved(declaration, nodes) else {
+        return Ok(());
+    };
+    Err(match support_error(declaration) {
+        Some(error) => CliError::new(ErrorKind::Unsupported, error.message).hint(error.remedy),
+        None => CliError::new(ErrorKind::Unsupported, reason),
+    })
 }
 
 /// Reads and validates the declaration of a cluster that exists, or might.
@@ -108,7 +115,10 @@ fn check_on_this_machine(
     format: Option<DeclarationFormat>,
 ) -> Result<DeclarationValidation, DeclarationSyntaxError> {
     check_new(bytes, format, |declaration| {
-        [program_errors(&declaration.face().spec), start_errors(declaration)].concat()
+        let mut errors = program_errors(&declaration.face().spec);
+        errors.extend(credential_errors(declaration));
+        errors.extend(support_error(declaration));
+        errors
     })
 }
 
@@ -128,13 +138,6 @@ fn check_new(
     Ok(verdict)
 }
 
-/// Returns the errors that keep the declared cluster from starting on any machine.
-fn start_errors(declaration: &ClusterDeclaration) -> Vec<DeclarationFinding> {
-    let mut errors = credential_errors(declaration);
-    errors.extend(support_error(declaration));
-    errors
-}
-
 /// Returns the errors in the folder of Kubernetes components that an API names, if it names one.
 fn program_errors(face: &FaceSpec) -> Vec<DeclarationFinding> {
     let FaceSpec::Kubernetes { programs: Some(_), .. } = face else {
@@ -145,7 +148,7 @@ fn program_errors(face: &FaceSpec) -> Vec<DeclarationFinding> {
 
 /// Returns the errors for half a credential of etcd, with which no node can start. The declaration's own rules allow it,
 /// because the log of a cluster may contain such a change.
-fn credential_errors(declaration: &ClusterDeclaration) -> Vec<DeclarationFinding> {
+pub fn credential_errors(declaration: &ClusterDeclaration) -> Vec<DeclarationFinding> {
     let BackendConfig::Etcd {
         cert,
         key,
@@ -184,7 +187,7 @@ fn support_error(declaration: &ClusterDeclaration) -> Option<DeclarationFinding>
         ),
         None => (
             format!("the backend {backend} stores its data on a single node, but this declaration needs {nodes} nodes"),
-            "declare the backend openraft, or the topology solo with one voter",
+            "declare the backend openraft, or the topology solo with `strategy.consensus.size: 1`",
         ),
     };
     Some(DeclarationFinding::new(

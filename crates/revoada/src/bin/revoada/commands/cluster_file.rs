@@ -119,9 +119,7 @@ pub fn run(context: &CommandContext, arguments: &ClusterFileArguments) -> Comman
 
 fn create(context: &CommandContext, arguments: &ClusterFileCreateArguments) -> CommandOutcome {
     let declaration = declaration_file::accept(check::read(&arguments.declaration)?)?;
-    if let Some(what) = revoada::node::unserved(&declaration, arguments.members.len()) {
-        return Err(CliError::new(ErrorKind::Unsupported, what));
-    }
+    check::must_be_supported(&declaration, arguments.members.len())?;
     let token = arguments.token.as_deref().map(digest_of_token_file).transpose()?;
     let members = arguments
         .members

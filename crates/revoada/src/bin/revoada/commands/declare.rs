@@ -61,7 +61,7 @@ pub async fn run(context: &CommandContext, file: &Path, dry_run: bool, yes: bool
     context.out.must_fit_value()?;
     // An invalid file is reported without contacting a cluster.
     let read = declaration_file::accept(check::read_existing(file)?)?;
-    let next = declaration_file::with_absolute_paths(read, file, Some(&in_force(context).await?))?;
+    let next = successor(read, file, &in_force(context).await?)?;
     let request = DeclarationRequest::dry_run(&next);
     let planned = compare(context, &request).await?;
     let is_changed = !planned.differences.is_empty();
@@ -127,6 +127,21 @@ fn warn_of_timing(next: &ClusterDeclaration, planned: &PlannedDeclaration) {
 /// Reads the next declaration of a cluster that exists.
 pub fn declaration_of(file: &Path, in_force: &ClusterDeclaration) -> Result<ClusterDeclaration, CliError> {
     let next = declaration_file::accept(check::read_existing(file)?)?;
+    successor(next, file, in_force)
+}
+
+/// Prepares a declaration from `file` to replace the one in force. Refuses half a credential that the change adds.
+fn successor(
+    next: ClusterDeclaration,
+    file: &Path,
+    in_force: &ClusterDeclaration,
+) -> Result<ClusterDeclaration, CliError> {
+    let known = check::credential_errors(in_force);
+    let mut errors = check::credential_errors(&next);
+    errors.retain(|error| !known.contains(error));
+    if !errors.is_empty() {
+        return Err(declaration_file::invalid(&errors));
+    }
     declaration_file::with_absolute_paths(next, file, Some(in_force))
 }
 

@@ -185,6 +185,7 @@ pub async fn run(context: &CommandContext, arguments: &InitArguments) -> Command
     folders.finish_deletion()?;
     folders.must_be_unused()?;
     let declaration = declaration(arguments)?;
+    check::must_be_supported(&declaration, check::nodes_min(&declaration))?;
     if let Some(witness) = declaration.witness().filter(|witness| *witness != FIRST_NODE) {
         return Err(CliError::invalid(format!("the witness {witness} has not joined yet")).hint(
             "declare the topology quorum-3m, in which the same three machines vote; or add the witness with `revoada \
@@ -294,7 +295,7 @@ pub fn note_reboots(folders: &MachineFolders, boots: bool) {
 
 fn declaration(arguments: &InitArguments) -> Result<ClusterDeclaration, CliError> {
     if let Some(file) = &arguments.declaration {
-        return declaration_file::accept(check::read_growing(file)?);
+        return declaration_file::accept(check::read(file)?);
     }
     let mut draft = prescribed_for(TOPOLOGY, usize::from(u8::MAX))
         .map_err(|error| CliError::because(error.kind(), "the cluster cannot be created", &error))?;

@@ -221,9 +221,7 @@ fn plan(
         let message = format!("{} needs at least {least} nodes, not {nodes}", declaration.id());
         return Err(CliError::invalid(message).hint(format!("--nodes {least}")));
     }
-    if let Some(what) = revoada::node::unserved(&declaration, nodes) {
-        return Err(CliError::new(ErrorKind::Unsupported, what));
-    }
+    check::must_be_supported(&declaration, nodes)?;
     Ok(make::LocalClusterPlan {
         declaration,
         nodes,
