@@ -47,3 +47,15 @@ fn a_common_mistake_gets_a_warning_or_a_hint() {
     }
     assert!(missing.is_empty(), "{missing:#?}");
 }
+
+#[test]
+fn up_names_migrate_if_the_backend_of_a_running_cluster_cannot_grow() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let declaration = "apiVersion: revoada.dev/v1\nkind: Cluster\nname: lab\nstrategy: {consensus: {size: 1}}\n\
+                       face: {kind: pure-raft}\ntopology: {kind: solo}\nbackend: {kind: memory}\n";
+    std::fs::write(&file, declaration).unwrap();
+    let cluster = Cluster::up(&["--declaration", file.path().to_str().unwrap()]);
+    let ran = cluster.run(&["up", "--detach", "--topology", "quorum-3m", "--nodes", "3"]);
+    assert_ne!(ran.code, 0);
+    assert!(ran.stderr.contains("`revoada migrate`"), "{}", ran.stderr);
+}

@@ -89,11 +89,13 @@ fn commands_that_need_a_valid_declaration_print_each_error_once() {
 }
 
 #[test]
-fn up_does_not_advise_one_node_if_the_topology_needs_three() {
+fn up_does_not_advise_another_number_of_nodes_if_none_works() {
     let folder = Folder::new();
     let file = folder.write("cluster.yaml", &(DECLARATION.to_owned() + "backend: {kind: memory}\n"));
-    let ran = folder.run(&["up", "--declaration", &file]);
-    assert!(ran.stderr.contains("or the topology solo"), "{}", ran.stderr);
+    for nodes in ["1", "3"] {
+        let ran = folder.run(&["up", "--declaration", &file, "--nodes", nodes]);
+        assert!(ran.stderr.contains("or the topology solo"), "{}", ran.stderr);
+    }
 }
 
 #[test]

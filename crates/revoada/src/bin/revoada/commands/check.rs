@@ -176,7 +176,7 @@ pub fn credential_errors(declaration: &ClusterDeclaration) -> Vec<DeclarationFin
 }
 
 /// Returns the error that this build cannot start the declared cluster, with its smallest number of nodes.
-fn support_error(declaration: &ClusterDeclaration) -> Option<DeclarationFinding> {
+pub fn support_error(declaration: &ClusterDeclaration) -> Option<DeclarationFinding> {
     let nodes = nodes_min(declaration);
     revoada::node::unserved(declaration, nodes)?;
     let backend = declaration.backend().kind();

@@ -163,7 +163,10 @@ impl ReshapedCluster<'_> {
         let next = next_declaration(&in_force, arguments, wanted)?.filter(|next| next.digest() != in_force.digest());
         let declared = next.as_ref().unwrap_or(&in_force);
         if let Some(what) = revoada::node::unserved(declared, wanted) {
-            return Err(CliError::new(ErrorKind::Unsupported, what));
+            return Err(CliError::new(ErrorKind::Unsupported, what).hint(
+                "a cluster keeps its backend: create another one with openraft, and copy the resources with `revoada \
+                 migrate`",
+            ));
         }
         let least = declared.topology().nodes_min();
         if wanted < least.min(present) {

@@ -219,7 +219,8 @@ fn plan(
     }
     if nodes < least {
         let message = format!("{} needs at least {least} nodes, not {nodes}", declaration.id());
-        return Err(CliError::invalid(message).hint(format!("--nodes {least}")));
+        let hint = check::support_error(&declaration).map_or_else(|| format!("--nodes {least}"), |error| error.remedy);
+        return Err(CliError::invalid(message).hint(hint));
     }
     check::must_be_supported(&declaration, nodes)?;
     Ok(make::LocalClusterPlan {
