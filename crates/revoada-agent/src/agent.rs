@@ -12,13 +12,12 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use revoada_core::error::ErrorChain;
 use revoada_core::fencing::{BootTime, FenceTiming};
-use revoada_core::jobs::{
-    Allocation, AllocationState, ClientStatus, DesiredStatus, JobVersion, NodeAssignment, NodeFingerprint, WorkId,
-};
-use revoada_core::sorting::CollectMap as _;
 use revoada_net::backoff::Backoff;
 use revoada_net::byte_stream::ByteStream;
 use revoada_net::task;
+use revoada_scheduler::{
+    Allocation, AllocationState, ClientStatus, DesiredStatus, JobVersion, NodeAssignment, NodeFingerprint, WorkId,
+};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -100,7 +99,7 @@ fn state_without_runner(allocation: &Allocation) -> Option<AllocationState> {
     state
         .tasks
         .values_mut()
-        .for_each(|task| task.phase = revoada_core::jobs::TaskPhase::Dead);
+        .for_each(|task| task.phase = revoada_scheduler::TaskPhase::Dead);
     Some(state)
 }
 
@@ -176,7 +175,7 @@ impl NodeAgent {
             return;
         }
         let assignment = Arc::new(assignment);
-        let assigned: BTreeMap<WorkId, _> = assignment.allocations.iter().map(|each| (each.id, each)).collect_map();
+        let assigned: BTreeMap<WorkId, _> = assignment.allocations.iter().map(|each| (each.id, each)).collect();
         for runner in self.shared.all_runners() {
             runner.note_purge(assigned.get(&runner.id).copied(), &assignment);
         }
@@ -201,7 +200,7 @@ impl NodeAgent {
         let runners: Vec<WorkId> = self.shared.runners.lock().keys().copied().collect();
         self.shared.states.send_if_modified(|states| {
             let others = states.extract_if(.., |id, _| runners.binary_search(id).is_err());
-            let is_changed = others.collect_map() != absent;
+            let is_changed = others.collect::<BTreeMap<_, _>>() != absent;
             states.append(&mut absent);
             is_changed
         });
@@ -275,7 +274,7 @@ impl NodeAgent {
             return;
         }
         let deadlines = LeaseDeadlines::of(lease.sent, &lease.timing);
-        *self.private.leased.lock() = lease.allocations.iter().map(|id| (*id, deadlines)).collect_map();
+        *self.private.leased.lock() = lease.allocations.iter().map(|id| (*id, deadlines)).collect();
         for runner in lease.allocations.iter().filter_map(|id| self.shared.runner(*id)) {
             runner.renew(deadlines);
         }
@@ -292,7 +291,7 @@ impl NodeAgent {
         self.shared.states.subscribe()
     }
 
-    /// Ends the agent's own tasks. The supervisors keep their tasks for [`revoada_core::jobs::limits::TASKS_OUTLIVE_NODE`].
+    /// Ends the agent's own tasks. The supervisors keep their tasks for [`revoada_scheduler::limits::TASKS_OUTLIVE_NODE`].
     pub async fn detach(&self) {
         self.private.leaving.cancel();
         self.shared.detached.cancel();

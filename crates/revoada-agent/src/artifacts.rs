@@ -16,9 +16,8 @@ use std::io::{self, Seek as _};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
 
-use revoada_core::jobs::{StringMap, TaskArtifact};
-use revoada_core::sorting::CollectMap as _;
-use revoada_net::task::spawn_blocking;
+use revoada_scheduler::{StringMap, TaskArtifact};
+use tokio::task::spawn_blocking;
 use tokio_util::sync::CancellationToken;
 
 use self::limits::{ARTIFACT_TIME_MAX, DOWNLOAD_BYTES_MAX};
@@ -166,7 +165,7 @@ async fn fetch(task: &TaskContext, artifact: &TaskArtifact) -> Result<(), Artifa
     let interpolated = |map: &StringMap| -> StringMap {
         map.iter()
             .map(|(name, value)| (name.clone(), task.interpolate(value)))
-            .collect_map()
+            .collect()
     };
     let source = ArtifactSource::parse(
         &task.interpolate(&artifact.getter_source),

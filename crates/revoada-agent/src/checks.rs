@@ -15,8 +15,8 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt as _};
-use revoada_core::jobs::ServiceInstance;
 use revoada_net::backoff::Backoff;
+use revoada_scheduler::ServiceInstance;
 use tokio::sync::watch;
 use tokio::time::Instant;
 

@@ -38,10 +38,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use revoada_core::jobs::{AllocatedPort, DriverHealth, NodeAssignment, StringMap, WorkId};
 use revoada_net::backoff::Backoff;
 use revoada_net::byte_stream::ByteStream;
-use revoada_net::task;
+use revoada_scheduler::{AllocatedPort, DriverHealth, NodeAssignment, StringMap, WorkId};
 use rustix::fs::Mode;
 use rustix::io::Errno;
 use tokio::sync::{OnceCell, watch};
@@ -284,7 +283,7 @@ impl TaskDriver for ContainerDrivers {
             backoff.wait().await;
         }
         let files = task_files(task);
-        drop(task::spawn_blocking(move || mounts::unpin(&files)).await);
+        drop(tokio::task::spawn_blocking(move || mounts::unpin(&files)).await);
     }
 
     async fn exec(&self, task: &RunningTask, command: &[String], tty: bool) -> Result<CommandLine, String> {
@@ -307,7 +306,7 @@ impl TaskDriver for ContainerDrivers {
             Ok(process) => process,
             Err(_) => self.process_of(&task.task).await?,
         };
-        let measuring = task::spawn_blocking(move || {
+        let measuring = tokio::task::spawn_blocking(move || {
             let (pid, id) = process.split_once(' ')?;
             usage::measure(pid.parse().ok()?, id)
         });
@@ -414,7 +413,7 @@ fn write_private(path: &Path, text: &str) -> io::Result<()> {
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, TaskSetupError> + Send + 'static,
 ) -> Result<T, TaskSetupError> {
-    let result = task::spawn_blocking(work).await;
+    let result = tokio::task::spawn_blocking(work).await;
     result.map_err(|error| recoverable(error.to_string()))?
 }
 

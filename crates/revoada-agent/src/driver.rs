@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use revoada_core::jobs::StringMap;
+use revoada_scheduler::StringMap;
 use serde::{Deserialize, Serialize};
 
 use crate::confinement::TaskConfinement;

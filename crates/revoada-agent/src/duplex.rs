@@ -6,7 +6,6 @@ use std::task::Poll;
 use axum::body::Body;
 use bytes::{Bytes, BytesMut};
 use futures::StreamExt as _;
-use revoada_net::task;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -36,7 +35,7 @@ pub(crate) fn stream_of(incoming: Body) -> BodyDuplex {
     let (reader, mut writer) = tokio::io::split(far);
     let has_left = CancellationToken::new();
     let mut unfinished = Some(has_left.clone().drop_guard());
-    task::spawn(has_left.run_until_cancelled_owned(async move {
+    tokio::spawn(has_left.run_until_cancelled_owned(async move {
         let mut chunks = incoming.into_data_stream();
         while let Some(Ok(chunk)) = chunks.next().await {
             if writer.write_all(&chunk).await.is_err() {

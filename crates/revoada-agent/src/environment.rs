@@ -7,8 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 use std::sync::Arc;
 
-use revoada_core::jobs::{StringMap, TaskSpec};
-use revoada_core::sorting::CollectMap as _;
+use revoada_scheduler::{StringMap, TaskSpec};
 use serde_json::Value;
 
 use crate::processes::DEFAULT_PATH;
@@ -89,9 +88,7 @@ fn nomad_variables(of: &AllocationContext, spec: &TaskSpec, has_own_root: bool) 
     let highest =
         (spec.resources.memory_max_mb > 0).then(|| ("MEMORY_MAX_LIMIT", spec.resources.memory_max_mb.to_string()));
     let given = values.into_iter().chain(highest).filter(|(_, value)| !value.is_empty());
-    let mut variables = given
-        .map(|(name, value)| (format!("NOMAD_{name}"), value))
-        .collect_map();
+    let mut variables = given.map(|(name, value)| (format!("NOMAD_{name}"), value)).collect();
     port_variables(of, spec, &mut variables);
     variables
 }

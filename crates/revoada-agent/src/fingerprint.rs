@@ -6,8 +6,7 @@
 use std::fs;
 use std::path::Path;
 
-use revoada_core::jobs::{DriverHealth, NodeFingerprint, StringMap};
-use revoada_core::sorting::CollectMap as _;
+use revoada_scheduler::{DriverHealth, NodeFingerprint, StringMap};
 
 use crate::settings::AgentSettings;
 
@@ -111,7 +110,7 @@ pub(crate) fn of_machine(settings: &AgentSettings) -> NodeFingerprint {
         cores,
         memory_mb,
         disk_mb: disk_bytes >> 20,
-        attributes: known.map(|(name, value)| (name.to_owned(), value)).collect_map(),
+        attributes: known.map(|(name, value)| (name.to_owned(), value)).collect(),
         meta: settings.meta.clone(),
         drivers: Default::default(),
         volumes: settings.volumes.clone(),
@@ -140,5 +139,5 @@ pub(crate) fn node_values(settings: &AgentSettings, attributes: &StringMap) -> S
     own.chain(attributes)
         .chain(meta)
         .map(|(name, value)| (name, value.clone()))
-        .collect_map()
+        .collect()
 }

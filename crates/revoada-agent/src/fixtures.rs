@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use revoada_core::jobs::{Allocation, JobDocument, JobVersion, NamespacedName, StringMap, WorkId};
+use revoada_scheduler::{Allocation, JobDocument, JobVersion, NamespacedName, StringMap, WorkId};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 

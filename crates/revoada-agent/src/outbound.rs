@@ -13,7 +13,7 @@ use revoada_net::byte_stream::ByteStream;
 use revoada_net::http_client::{self, SentBody};
 use revoada_net::outbound_url::{self, OutboundHostError};
 use revoada_net::tls::{ClientTls, ServerTrust, TlsRules};
-use revoada_net::{dial, handshake, task};
+use revoada_net::{dial, handshake};
 use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -88,7 +88,7 @@ async fn secure(socket: TcpStream, host: &str, trust: ServerTrust) -> io::Result
         trust,
         rules: TlsRules::default(),
     };
-    let config = task::spawn_blocking(move || settings.config(&[b"http/1.1"])).await?;
+    let config = tokio::task::spawn_blocking(move || settings.config(&[b"http/1.1"])).await?;
     let config = config.map_err(|error| io::Error::other(ErrorChain(&error).to_string()))?;
     let name = ServerName::try_from(without_brackets(host).to_owned()).map_err(io::Error::other)?;
     handshake::connect(&TlsConnector::from(config), name, socket).await

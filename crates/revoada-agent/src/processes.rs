@@ -8,9 +8,8 @@ use std::os::fd::AsFd as _;
 use std::path::{Component, Path, PathBuf};
 
 use async_trait::async_trait;
-use revoada_core::jobs::StringMap;
-use revoada_core::sorting::{CollectMap as _, SharedSort as _};
 use revoada_net::task;
+use revoada_scheduler::StringMap;
 use rustix::fs::{CWD, FileType, Mode, OFlags};
 use rustix::thread::CapabilitySet;
 use serde_json::Value;
@@ -125,7 +124,7 @@ impl ProcessDriver {
         let inherited = INHERITED.iter().filter(|_| self == Self::Raw);
         let mut env: StringMap = inherited
             .filter_map(|name| Some(((*name).to_owned(), std::env::var(name).ok()?)))
-            .collect_map();
+            .collect();
         if let Some(user) = user {
             let home = if self == Self::Raw { &user.home } else { "/local" };
             let own = [("USER", user.name.as_str()), ("LOGNAME", &user.name), ("HOME", home)];
@@ -222,7 +221,7 @@ fn mounts(task: &TaskContext) -> Result<Vec<RootMount>, String> {
         });
     }
     // A mount inside another one comes after it.
-    mounts.order_by_key(|mount| Path::new("/").join(&mount.destination).components().count());
+    mounts.sort_by_key(|mount| Path::new("/").join(&mount.destination).components().count());
     Ok(mounts)
 }
 
@@ -281,7 +280,7 @@ impl TaskDriver for ProcessDriver {
                 arguments: own.into_iter().chain(command).collect(),
                 env: env
                     .map(|(name, value)| (format!("{ENTER_PREFIX}{name}"), value))
-                    .collect_map(),
+                    .collect(),
                 folder: None,
             })
         })

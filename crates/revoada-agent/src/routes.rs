@@ -21,9 +21,8 @@ use axum::body::Body;
 use axum::extract::Request;
 use axum::response::{IntoResponse as _, Response};
 use hyper::{Method, StatusCode};
-use revoada_core::jobs::{NodeFingerprint, TaskState, WorkId};
 use revoada_net::byte_stream::ByteStream;
-use revoada_net::task;
+use revoada_scheduler::{NodeFingerprint, TaskState, WorkId};
 use serde_json::{Map, Value, json};
 
 use self::request::{ClientAnswer, ClientQuery, ClientRefusal, json_answer, json_body};
@@ -201,7 +200,7 @@ async fn connect(host: &dyn AllocationHost, id: WorkId, query: &ClientQuery, bod
         stream: mut peer,
         outgoing: answer,
     } = stream_of(body);
-    task::spawn(async move { drop(tokio::io::copy_bidirectional(&mut peer, &mut inside).await) });
+    tokio::spawn(async move { drop(tokio::io::copy_bidirectional(&mut peer, &mut inside).await) });
     Ok(answer.into_response())
 }
 

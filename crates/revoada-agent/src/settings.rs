@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use revoada_core::declaration::UpstreamRegistry;
-use revoada_core::jobs::{HostVolume, StringMap, WorkId};
+use revoada_scheduler::{HostVolume, StringMap, WorkId};
 
 /// Sends a request to the agent of an allocation of the same job: its path is
 /// `/v1/client/allocation/ID/connect?port=N`.

@@ -9,7 +9,7 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::process::Stdio;
 use std::time::Duration;
 
-use revoada_core::jobs::limits::TASK_MESSAGE_BYTES_MAX;
+use revoada_scheduler::limits::TASK_MESSAGE_BYTES_MAX;
 use rustix::process::{Pid, Signal};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::unix::pipe;

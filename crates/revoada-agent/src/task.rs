@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use revoada_core::jobs::{Allocation, JobVersion, StringMap, TaskGroup, TaskSpec};
+use revoada_scheduler::{Allocation, JobVersion, StringMap, TaskGroup, TaskSpec};
 
 use crate::settings::AgentSettings;
 

@@ -23,7 +23,7 @@ use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Component, Path};
 
 use base64::Engine as _;
-use revoada_core::jobs::{NodeAssignment, StringMap, TaskTemplate};
+use revoada_scheduler::{NodeAssignment, StringMap, TaskTemplate};
 
 use self::limits::TEMPLATE_BYTES_MAX;
 use self::sources::TemplateSources;

@@ -20,7 +20,6 @@ use revoada_core::error::ErrorKind;
 use revoada_core::keyspace::{KeyspaceView, ObservedKey};
 use revoada_core::resource::{KindSelector, Resource, ResourceRef, key, parse_key, stored};
 use revoada_core::snapshot::SnapshotContent;
-use revoada_core::sorting::SharedSort as _;
 use revoada_store::{
     AlreadyExists, ApplyRequest, ApplyResult, BackendHealth, Capabilities, DeleteResult, HealthCheck, KeyspaceBackend,
     KindFilter, ListRequest, MirrorKeyspace, NotFound, PartlyApplied, ReadOptions, ResourcePage, RestoreResult,
@@ -430,7 +429,7 @@ impl BridgeOperations {
             self.peer.check(&resource)?;
             wanted.push(resource);
         }
-        wanted.order_by_key(|resource| self.peer.rank(&resource.reference));
+        wanted.sort_by_key(|resource| self.peer.rank(&resource.reference));
         let entries = wanted.len() as u64;
         let (_, ours) = self.ours().await?;
         let mut done = 0;
@@ -467,7 +466,7 @@ impl BridgeOperations {
         }
         let stays = |reference: &ResourceRef| kept.contains(reference) || self.peer.is_container(reference);
         let mut gone: Vec<_> = ours.iter().filter(|(reference, _)| !stays(reference)).collect();
-        gone.order_by_key(|(reference, _)| Reverse(self.peer.rank(reference)));
+        gone.sort_by_key(|(reference, _)| Reverse(self.peer.rank(reference)));
         for alike in gone.chunk_by(|(one, _), (next, _)| self.peer.rank(one) == self.peer.rank(next)) {
             // Each resource may take long to stop, so all of one rank are deleted in parallel.
             let delete = |(reference, (_, there)): &(&ResourceRef, &(Resource, StoredResource))| {

@@ -17,7 +17,6 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use revoada_core::limits::FRAME_REQUESTS_IN_FLIGHT_MAX;
-use revoada_net::task;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::Instant;
@@ -89,7 +88,7 @@ impl FramedClient {
         S: AsyncRead + AsyncWrite + Send + 'static,
     {
         let shared = Arc::new(FramedCallQueue::default());
-        task::spawn(run(stream, Arc::clone(&shared)));
+        tokio::spawn(run(stream, Arc::clone(&shared)));
         let places = Arc::new(Semaphore::new(FRAME_REQUESTS_IN_FLIGHT_MAX));
         Self {
             handle: Arc::new(FramedClientHandle {

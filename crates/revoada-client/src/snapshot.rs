@@ -15,8 +15,6 @@ use hyper::body::{Body, Frame, Incoming, SizeHint};
 use hyper::header::CONTENT_LENGTH;
 use revoada_net::http_client::SentBody;
 
-use revoada_net::task;
-
 use super::error::{Cause, ClientError};
 use super::http::{Client, OutgoingRequest};
 use super::message::{REVISION_HEADER, RestoredSnapshot};
@@ -131,7 +129,7 @@ impl Client {
 }
 
 async fn next_chunk(mut file: File) -> io::Result<Option<(Bytes, File)>> {
-    let read = task::spawn_blocking(move || {
+    let read = tokio::task::spawn_blocking(move || {
         let mut chunk = vec![0; CHUNK_BYTES];
         let count = file.read(&mut chunk)?;
         chunk.truncate(count);

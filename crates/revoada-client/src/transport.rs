@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use hyper::header::HeaderValue;
 use revoada_core::error::{ErrorKind, causes};
+use revoada_net::dial;
 use revoada_net::tls::{CertificateFiles, ClientTls, ServerTrust, TlsError, TlsRules};
 use revoada_net::unix_socket;
-use revoada_net::{dial, task};
 use revoada_store::access::login::{CLUSTER_SERVER_NAME, SSH_NAMESPACE, TLS_EXPORTER_LABEL, login_message};
 use rustix::net::sockopt;
 use rustls::AlertDescription;
@@ -110,7 +110,7 @@ impl EndpointTransport {
             .export_keying_material([0; 32], TLS_EXPORTER_LABEL, None);
         let exported = exported.map_err(|error| ClientError::Request(error.into()))?;
         let (key, message) = (Arc::clone(signer), login_message(*cluster, &exported));
-        let signed = task::spawn_blocking(move || key.sign(SSH_NAMESPACE, &message)).await;
+        let signed = tokio::task::spawn_blocking(move || key.sign(SSH_NAMESPACE, &message)).await;
         let signed = signed.map_err(|error| ClientError::Request(error.into()))?;
         let signature = signed.map_err(|error| {
             let message = format!("cannot sign with the SSH key {}", signer.key().fingerprint());

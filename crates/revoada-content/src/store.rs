@@ -24,7 +24,6 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
 use revoada_core::error::ErrorKind;
-use revoada_net::task;
 use tokio::sync::Semaphore;
 
 use crate::{ContentAddress, ContentError};
@@ -213,7 +212,7 @@ impl BlobStore {
             return self.start(work);
         }
         let store = self.clone();
-        let job = task::spawn(async move {
+        let job = tokio::spawn(async move {
             let _place = store.chunk_jobs.acquire().await;
             store.start(work).await
         });
@@ -225,7 +224,7 @@ impl BlobStore {
         if self.folder.tuning().is_simulated {
             return std::future::ready(work()).boxed();
         }
-        let job = task::spawn_blocking(work);
+        let job = tokio::task::spawn_blocking(work);
         job.map(|ended| ended.map_err(aborted)?).boxed()
     }
 }

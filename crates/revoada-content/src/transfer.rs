@@ -25,9 +25,7 @@ use futures::StreamExt as _;
 use parking_lot::Mutex;
 use revoada_attest::NodeId;
 use revoada_core::error::{ErrorChain, ErrorKind};
-use revoada_core::sorting::SharedSort as _;
 use revoada_mesh::transport::FramedStream;
-use revoada_net::task;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -191,7 +189,7 @@ impl BlobExchange {
         let me = self.0.peers.me();
         let mut members = self.0.peers.members();
         members.retain(|node| self.is_other_living(node) && !holders.contains(node));
-        members.order_by_key(|node| (*node < me, *node));
+        members.sort_by_key(|node| (*node < me, *node));
         let holders = holders.iter().copied().filter(|holder| *holder != me);
         holders.chain(members).collect()
     }
@@ -254,7 +252,7 @@ impl BlobExchange {
 
     fn start_repair(&self, blob: OpenBlob, holders: Vec<NodeId>) {
         let exchange = self.clone();
-        task::spawn(async move {
+        tokio::spawn(async move {
             let address = blob.layout().address;
             match exchange.complete(&blob, &holders).await {
                 Ok(()) => tracing::info!(blob = %address, "repaired a damaged blob"),

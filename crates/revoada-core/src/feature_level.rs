@@ -14,6 +14,7 @@
 //! | 4 | 0.5.0 | users, roles and tokens; the authors and last versions of resources; one CA for the HTTPS API; the requesters of role changes and permits; addresses in `audit.log` |
 //! | 5 | 0.6.0 | jobs; untrusted nodes, and permits for many machines |
 //! | 6 | 0.7.0 | the records of images, files and rollouts; `strategy.content` in the declaration |
+//! | 7 | 0.8.0 | the leader decides when a node can be removed |
 
 use std::fmt;
 
@@ -29,10 +30,7 @@ impl FeatureLevel {
     /// The level of a cluster that was bootstrapped before there were levels.
     pub const FIRST: Self = Self(0);
     /// The highest level that this version reads and writes.
-    ///
-    /// A level above [`Self::CONTENT`] can be raised after a rollout. Before adding one, make `upgrade finish` change the
-    /// rollout's record by compare-and-swap: it only reads the record, so a rollback can begin between check and raise.
-    pub const NEWEST: Self = Self(6);
+    pub const NEWEST: Self = Self(7);
     /// The level from which machines can join, and nodes can be removed.
     pub const JOINS: Self = Self(2);
     /// The level from which the declaration can be changed.
@@ -46,6 +44,8 @@ impl FeatureLevel {
     pub const JOBS: Self = Self(5);
     /// The level from which nodes share images and files.
     pub const CONTENT: Self = Self(6);
+    /// The level from which the leader refuses a removal that a subsystem blocks.
+    pub const REMOVAL_BLOCKERS: Self = Self(7);
 
     /// Returns the level with this number.
     ///
@@ -240,10 +240,10 @@ mod tests {
     fn a_newer_feature_level_is_refused_with_its_number() {
         let read = |text: &str| serde_json::from_str::<FeatureLevel>(text);
         assert_eq!(read("0").unwrap(), FeatureLevel::FIRST);
-        assert_eq!(read("6").unwrap(), FeatureLevel::NEWEST);
-        let refused = read("7").unwrap_err().to_string();
+        assert_eq!(read("7").unwrap(), FeatureLevel::NEWEST);
+        let refused = read("8").unwrap_err().to_string();
         assert!(
-            refused.contains("feature level 7, and this program supports up to 6"),
+            refused.contains("feature level 8, and this program supports up to 7"),
             "{refused}"
         );
     }

@@ -15,7 +15,6 @@ pub mod genesis;
 pub mod go_syntax;
 pub mod host_port;
 pub mod image_name;
-pub mod jobs;
 pub mod joining;
 pub mod keyspace;
 pub mod limits;
@@ -32,7 +31,6 @@ pub mod resource;
 pub mod roles;
 pub mod roster;
 pub mod snapshot;
-pub mod sorting;
 pub mod systemd_syntax;
 #[cfg(test)]
 mod testing;

@@ -9,7 +9,6 @@ use revoada_core::{Digest, FeatureLevel};
 use revoada_mesh::consensus::Consensus;
 use revoada_mesh::keyspace::{EntropySource, RaftKeyspace, WallClock};
 use revoada_net::durable_file::{self, FileReaders};
-use revoada_net::task;
 use revoada_node::api_token::ApiTokenInForce;
 use revoada_store::access::{AccessControl, AccessSurroundings};
 
@@ -65,7 +64,7 @@ impl AccessSurroundings for NodeAccess {
 
     async fn remember(&self, records: Vec<u8>) {
         let file = self.file.clone();
-        let written = task::spawn_blocking(move || durable_file::write(&file, &records, FileReaders::Owner));
+        let written = tokio::task::spawn_blocking(move || durable_file::write(&file, &records, FileReaders::Owner));
         if let Err(error) = written.await.unwrap_or_else(|error| Err(io::Error::other(error))) {
             tracing::warn!(path = %self.file.display(), %error, "cannot store the users and roles");
         }

@@ -17,7 +17,6 @@ use revoada_core::cluster_file::ClusterFile;
 use revoada_core::limits;
 use revoada_core::machine::ReplicatedState;
 use revoada_core::roster::RosterMember;
-use revoada_core::sorting::{CollectMap as _, SharedSort as _};
 use revoada_mesh::addresses::OwnAddress;
 use revoada_mesh::consensus::Consensus;
 use revoada_mesh::membership::{GossipView, NodeFacts};
@@ -72,7 +71,7 @@ impl<R: Runtime> ByName<R> {
         Self {
             access,
             id: member.pins.id,
-            introduced: introduced.collect_map(),
+            introduced: introduced.collect(),
             token: member.pins.token.clone(),
             strict: member.strict,
             learners_max: member.learners_max,
@@ -126,7 +125,7 @@ impl<R: Runtime> NodeRaftGroup<R> {
         let raft = self.consensus.view();
         let nodes = raft.voters.union(&raft.learners);
         let mut members: Vec<_> = nodes.map(|node| self.member(node)).collect();
-        members.order_by_key(|member| member.id);
+        members.sort_by_key(|member| member.id);
         members
     }
 

@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use revoada_mesh::transport::NodeTransport;
-use revoada_net::task::SpawnBoxed;
 use revoada_node::joining::machine::{ClosedGate, ask_to_join};
 
 pub use revoada_node::directory::{MemberDirectory, StoredDirectory};
@@ -38,7 +37,7 @@ pub async fn join_cluster(
     })?;
     // Members connect back to check that they reach this machine. Dropping the task closes the port for the node.
     let mut answering = tokio::task::JoinSet::new();
-    answering.spawn_boxed(transport.clone().serve(listener, BTreeMap::new()));
+    answering.spawn(transport.clone().serve(listener, BTreeMap::new()));
     let joined = ask_to_join(machine, &transport, progress).await;
     answering.shutdown().await;
     joined

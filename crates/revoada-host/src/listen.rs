@@ -25,7 +25,6 @@ use parking_lot::RwLock;
 use revoada_core::error::ErrorKind;
 use revoada_core::limits;
 use revoada_net::listener::{Connections, PlacedConnection};
-use revoada_net::task;
 use revoada_net::unix_socket::ShortSocketPath;
 use revoada_store::StoreError;
 use revoada_store::access::AuthenticatedCaller;
@@ -138,7 +137,7 @@ async fn serve_control(
         let caller = who_calls(&stream);
         let (slot, origins, stop) = (slot.clone(), origins.clone(), stop.clone());
         let open = tasks.token();
-        task::spawn(async move {
+        tokio::spawn(async move {
             let caller = ListenerCaller::Local(caller);
             http_server::serve_local(stream, open, place, answer(slot, origins, caller), stop).await;
         });
@@ -173,7 +172,7 @@ pub(crate) fn serve_webhook(
             let (stream, client) = accepted;
             drop(stream.set_nodelay(true));
             let (acceptor, router, stop) = (acceptor.clone(), router.clone(), stop.clone());
-            task::spawn(async move {
+            tokio::spawn(async move {
                 if let Some(tls) = revoada_net::handshake::accept(&acceptor, stream, client, HANDSHAKE_MAX).await {
                     let service = move |request: Request<_>| router.clone().oneshot(request.map(Body::new));
                     http_server::serve(tls, place, service, stop).await;

@@ -8,10 +8,9 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::{Buf as _, Bytes, BytesMut};
-use revoada_core::jobs::{
+use revoada_scheduler::{
     Allocation, JobVariable, JobVersion, NamespaceService, NamespacedName, NodeAssignment, PeerAllocation, WorkId,
 };
-use revoada_core::sorting::CollectMap as _;
 use serde::{Deserialize, Serialize};
 
 use crate::limits::ASSIGNMENT_BYTES_MAX;
@@ -73,9 +72,9 @@ fn replace_list<T: Clone + PartialEq>(list: &mut Vec<T>, new: Vec<T>) -> Option<
 impl StreamedAssignment {
     /// Returns the item that leads to `next`; none if the receiver has that already.
     pub fn write(&mut self, next: NodeAssignment) -> Option<Bytes> {
-        let allocations = next.allocations.into_iter().map(by_id).collect_map();
+        let allocations = next.allocations.into_iter().map(by_id).collect();
         let (allocations, removed_allocations) = replace(&mut self.allocations, allocations);
-        let (jobs, removed_jobs) = replace(&mut self.jobs, next.jobs.into_iter().map(by_version).collect_map());
+        let (jobs, removed_jobs) = replace(&mut self.jobs, next.jobs.into_iter().map(by_version).collect());
         let change = AssignmentChange {
             allocations,
             removed_allocations,

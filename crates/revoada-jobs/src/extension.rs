@@ -17,7 +17,6 @@ use futures::future::BoxFuture;
 use http_body_util::BodyExt as _;
 use parking_lot::Mutex;
 use revoada_attest::NodeId;
-use revoada_core::sorting::SharedSort as _;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
@@ -121,7 +120,7 @@ impl WorkExtensions {
         nodes.rotate_left(first);
         let mut failed = self.failed.lock();
         failed.retain(|_, time| time.elapsed() < FAILED_NODE_PAUSE);
-        nodes.order_by_key(|node| failed.contains_key(node));
+        nodes.sort_by_key(|node| failed.contains_key(node));
         nodes.truncate(EXTENSION_NODES_TRIED_MAX);
         nodes
     }

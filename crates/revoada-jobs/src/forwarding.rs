@@ -15,9 +15,8 @@ use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use revoada_attest::NodeId;
 use revoada_core::error::ErrorKind;
-use revoada_core::jobs::WorkId;
-use revoada_net::task;
 use revoada_nomad::NomadApi;
+use revoada_scheduler::WorkId;
 use revoada_store::access::AuthenticatedCaller;
 use tokio::io::{AsyncWriteExt as _, DuplexStream};
 use tokio::time::Instant;
@@ -168,7 +167,7 @@ impl JobsService {
         let Some(to_agent) = to_agent.filter(|_| response.status() == StatusCode::OK) else {
             return response;
         };
-        task::spawn(carry_websocket(upgrade, to_agent, response.into_body()));
+        tokio::spawn(carry_websocket(upgrade, to_agent, response.into_body()));
         let digest = ring::digest::digest(
             &ring::digest::SHA1_FOR_LEGACY_USE_ONLY,
             &[key.as_bytes(), WEBSOCKET_GUID].concat(),

@@ -10,8 +10,8 @@ use futures::StreamExt as _;
 use revoada_agent::{NodeAgent, TaskLease};
 use revoada_attest::NodeId;
 use revoada_core::fencing::FenceTiming;
-use revoada_core::jobs::{AllocationState, DesiredStatus, NodeFingerprint, WorkId};
 use revoada_net::backoff::Backoff;
+use revoada_scheduler::{AllocationState, DesiredStatus, NodeFingerprint, WorkId};
 use tokio::sync::{Notify, watch};
 
 use crate::assignment::StreamedAssignment;

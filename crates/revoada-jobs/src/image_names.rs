@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use revoada_core::jobs::{
+use revoada_scheduler::{
     Allocation, DesiredStatus, JobDocument, JobVersion, TaskGroup, TaskSpec, WorkId, WorkNode, WorkState,
 };
 

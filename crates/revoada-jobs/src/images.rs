@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::io;
 
 use revoada_attest::NodeId;
-use revoada_core::jobs::WorkId;
 use revoada_core::keyspace::KeyspaceView;
+use revoada_scheduler::WorkId;
 use revoada_store::StoreError;
 
 use crate::image_names::all_images;

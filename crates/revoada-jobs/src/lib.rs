@@ -30,7 +30,7 @@ pub use images::images_of_jobs;
 pub use leader::{LeaderSettings, StaleReads};
 pub use message::nomad_refusal;
 pub use revoada_agent::{AgentSettings, LoopbackRegistry};
-pub use revoada_core::jobs::{HostVolume, WorkId};
 pub use revoada_nomad::JobsMember;
+pub use revoada_scheduler::{HostVolume, WorkId};
 pub use roster::{WorkRoster, WorkStanding};
 pub use service::{JobsService, JobsSettings};

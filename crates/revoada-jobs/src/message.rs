@@ -11,8 +11,8 @@ use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use revoada_attest::NodeId;
 use revoada_core::error::ErrorKind;
-use revoada_core::jobs::{AllocationState, JobResource, NodeFingerprint, StringMap, WorkId};
 use revoada_net::http_body::read_within;
+use revoada_scheduler::{AllocationState, JobResource, NodeFingerprint, StringMap, WorkId};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -68,7 +68,7 @@ pub struct HeartbeatAnswer {
 /// The job of a resource that a user has applied. The sender has checked the user's permissions.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ResourceJob {
-    pub job: revoada_core::jobs::JobDocument,
+    pub job: revoada_scheduler::JobDocument,
     pub secrets: StringMap,
     pub resource: JobResource,
     pub author: String,

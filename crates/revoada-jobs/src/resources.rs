@@ -10,10 +10,10 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use revoada_core::access::{AccessRequest, AccessSubject, AccessVerb, GROUP, HOST_ACCESS, OPERATOR};
-use revoada_core::jobs::JobResource;
 use revoada_core::resource::{KindSelector, Resource, ResourceRef};
 use revoada_core::versions::{Authorship, RecordedVersion};
 use revoada_jobspec::{JobTarget, PodJob, ReferencedDocuments, admit_job, host_options, job_of_resource, runs_kind};
+use revoada_scheduler::JobResource;
 use revoada_store::versions::ResourceVersions;
 use revoada_store::{
     ApplyRequest, ApplyResult, BackendHealth, Capabilities, DeleteResult, LazyResource, ListRequest, ReadOptions,

@@ -11,8 +11,8 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use revoada_agent::{AgentSettings, NodeAgent};
 use revoada_attest::NodeId;
-use revoada_core::jobs::WorkId;
 use revoada_mesh::transport::{ConnectionHandler, NodeTransport};
+use revoada_scheduler::WorkId;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 

@@ -12,8 +12,8 @@ use axum::extract::Request;
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, Uri};
 use axum::response::Response;
-use revoada_core::jobs::{WorkCommand, WorkId, WorkOutcome, WorkState};
 use revoada_nomad::{JobsCluster, JobsMember, JobsUnavailable, NomadApi, WorkFailure};
+use revoada_scheduler::{WorkCommand, WorkId, WorkOutcome, WorkState};
 use revoada_store::access::AuthenticatedCaller;
 use tokio::sync::watch;
 

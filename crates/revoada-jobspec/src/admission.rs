@@ -16,9 +16,9 @@ mod validate;
 
 use std::fmt;
 
-use revoada_core::jobs::JobDocument;
-use revoada_core::jobs::limits::JOB_BYTES_MAX;
 use revoada_core::text::is_hidden;
+use revoada_scheduler::JobDocument;
+use revoada_scheduler::limits::JOB_BYTES_MAX;
 use serde_json::Value;
 
 pub use host::host_options;

@@ -21,7 +21,7 @@ mod yaml;
 use crate::interpolation::{DOLLAR_KEY, literal};
 use std::collections::BTreeMap;
 
-use revoada_core::jobs::StringMap;
+use revoada_scheduler::StringMap;
 use serde_json::Value;
 
 use crate::InvalidJob;

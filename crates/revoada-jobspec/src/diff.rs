@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use revoada_core::jobs::{GroupUpdates, JobVersion};
+use revoada_scheduler::{GroupUpdates, JobVersion};
 use serde_json::{Map, Value, json};
 
 use crate::admission::{items, text};

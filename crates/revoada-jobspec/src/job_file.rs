@@ -17,7 +17,7 @@ mod variables;
 
 use hcl::edit::Span;
 use hcl::edit::structure::Body;
-use revoada_core::jobs::limits::JOB_BYTES_MAX;
+use revoada_scheduler::limits::JOB_BYTES_MAX;
 use serde_json::Value;
 
 use crate::InvalidJob;
@@ -33,7 +33,7 @@ pub struct JobFileVariables {
     /// The text of variable files.
     pub file: String,
     /// Values from flags, which win.
-    pub flags: revoada_core::jobs::StringMap,
+    pub flags: revoada_scheduler::StringMap,
 }
 
 /// A mistake in a job file.

@@ -8,7 +8,7 @@ use croner::parser::CronParser;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use revoada_core::go_syntax::SECOND_NS;
-use revoada_core::jobs::PeriodicSpec;
+use revoada_scheduler::PeriodicSpec;
 
 /// The longest cron expression.
 const CRON_BYTES_MAX: usize = 1_024;

@@ -14,8 +14,8 @@ mod volumes;
 use std::collections::{BTreeMap, BTreeSet};
 
 use revoada_core::go_syntax::SECOND_NS;
-use revoada_core::jobs::limits::{VARIABLE_BYTES_MAX, VARIABLE_PATH_BYTES_MAX};
-use revoada_core::jobs::{META_ORDERED_INIT, META_RESTART};
+use revoada_scheduler::limits::{VARIABLE_BYTES_MAX, VARIABLE_PATH_BYTES_MAX};
+use revoada_scheduler::{META_ORDERED_INIT, META_RESTART};
 use serde_json::{Value, json};
 
 use crate::InvalidJob;
@@ -62,7 +62,7 @@ pub struct PodJob {
     /// The job in Nomad's JSON, for [`crate::admit_job`].
     pub job: Value,
     /// Values from Secrets, which its templates read from the variable `nomad/jobs/ID`.
-    pub secrets: revoada_core::jobs::StringMap,
+    pub secrets: revoada_scheduler::StringMap,
 }
 
 impl PodJob {

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use revoada_core::keyspace::Revision;
 use revoada_core::limits;
 use revoada_core::payloads::{KUBE_APISERVER, KUBE_CONTROLLER_MANAGER, ProgramState};
-use revoada_net::task;
 use revoada_net::tls::{ClientTls, ServerTrust, TlsError, TlsRules};
 use revoada_supervise::{
     ComponentLaunch, ComponentLifetime, FoundBinary, ReadinessProbe, RetryBackoff, SupervisedComponent,
@@ -291,7 +290,7 @@ impl KubernetesHost {
         }
         *looked_for = Some(Instant::now());
         let host = self.clone();
-        task::spawn_blocking(move || {
+        tokio::task::spawn_blocking(move || {
             for payload in host.payloads {
                 match find(host.programs.as_deref(), payload.program) {
                     Ok(_) => host.conditions.works(payload.program),

@@ -21,7 +21,6 @@ use revoada_core::limits;
 use revoada_core::machine::ClusterCommand;
 use revoada_core::payloads::{KUBE_APISERVER, ProgramState};
 use revoada_core::roles::NodeRecord;
-use revoada_core::sorting::CollectMap as _;
 use revoada_core::timestamp::{Timestamp, milliseconds};
 use revoada_mesh::consensus::{Consensus, LinearizableReadError, ProposeError};
 use revoada_mesh::runtime::Runtime;
@@ -266,13 +265,11 @@ fn update_for<R: Runtime>(
             let address: SocketAddr = record.location.address.parse().ok()?;
             Some((record.id, address.ip()))
         };
-        state.roles().members().filter_map(address).collect_map()
+        state.roles().members().filter_map(address).collect()
     });
     let numbers = consensus.read(|state| {
         let members = state.roles().members();
-        members
-            .filter_map(|record| Some((record.id, record.number?)))
-            .collect_map()
+        members.filter_map(|record| Some((record.id, record.number?))).collect()
     });
     KubernetesNodeUpdate {
         admission,
@@ -519,9 +516,9 @@ async fn keep_version(host: &KubernetesHost) -> Result<(), KeepError> {
 
 /// Creates bootstrap credentials for exactly the current members, and renews them before they expire.
 async fn keep_admissions(host: &KubernetesHost) -> Result<(), KeepError> {
-    let members = host.consensus.read(|state| {
+    let members: BTreeMap<NodeId, String> = host.consensus.read(|state| {
         let members = state.roles().members();
-        members.map(|record| (record.id, record.name.clone())).collect_map()
+        members.map(|record| (record.id, record.name.clone())).collect()
     });
     let now_ms = (host.clock_ms)();
     let by_changed_ms = match stored_keys(&host.consensus) {

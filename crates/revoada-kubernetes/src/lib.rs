@@ -73,12 +73,10 @@ use revoada_core::payloads::{
     RoleKnowledge,
 };
 use revoada_core::roles::{MemberLiveness, Roles};
-use revoada_core::sorting::CollectMap as _;
 use revoada_mesh::consensus::Consensus;
 use revoada_mesh::keyspace::WallClock;
 use revoada_mesh::membership::GossipView;
 use revoada_mesh::runtime::Runtime;
-use revoada_net::task::SpawnBoxed;
 use revoada_node::hooks::SupervisedComponents;
 use revoada_supervise::SupervisedComponent;
 use tokio::sync::watch;
@@ -294,28 +292,28 @@ impl Kubernetes {
             let ended = CancellationToken::new();
             let _guard = ended.clone().drop_guard();
             let mut beside = JoinSet::new();
-            beside.spawn_boxed(listeners::serve_etcd(running.clone(), parts.etcd, ended.clone()));
+            beside.spawn(listeners::serve_etcd(running.clone(), parts.etcd, ended.clone()));
             if running.place.has_own_machine() {
-                beside.spawn_boxed(admission::serve(running.clone(), parts.serve_webhook, ended.clone()));
+                beside.spawn(admission::serve(running.clone(), parts.serve_webhook, ended.clone()));
             }
             if let Some(listener) = webhook_listener {
-                beside.spawn_boxed(users::webhook::serve(
+                beside.spawn(users::webhook::serve(
                     running.clone(),
                     listener,
                     parts.serve_webhook,
                     ended.clone(),
                 ));
             }
-            beside.spawn_boxed(listeners::serve_api(running.clone(), servers, for_users, ended));
-            beside.spawn_boxed(learn(running.consensus.clone(), knowledge_sender));
-            beside.spawn_boxed(keeper::keep(running.clone()));
+            beside.spawn(listeners::serve_api(running.clone(), servers, for_users, ended));
+            beside.spawn(learn(running.consensus.clone(), knowledge_sender));
+            beside.spawn(keeper::keep(running.clone()));
             if running.place.has_own_machine() {
-                beside.spawn_boxed(keeper::poll_leader(running.clone(), received_sender));
-                beside.spawn_boxed(nodes::keep(running.clone()));
-                beside.spawn_boxed(kubelet::check_for_pods(running.clone()));
-                beside.spawn_boxed(fencing::keep(running.clone()));
+                beside.spawn(keeper::poll_leader(running.clone(), received_sender));
+                beside.spawn(nodes::keep(running.clone()));
+                beside.spawn(kubelet::check_for_pods(running.clone()));
+                beside.spawn(fencing::keep(running.clone()));
                 if !running.has_own_pod_network() {
-                    beside.spawn_boxed(network::keep(running.clone()));
+                    beside.spawn(network::keep(running.clone()));
                 }
             }
             tokio::select! {
@@ -324,7 +322,7 @@ impl Kubernetes {
             }
         };
         let mut tasks = JoinSet::new();
-        tasks.spawn_boxed(task);
+        tasks.spawn(task);
         Self {
             routes: forwarding::for_operators(&host),
             user_proxy,
@@ -531,7 +529,7 @@ impl KubernetesHost {
             let wanted = peer.facts.programs.iter().filter(|seen| seen.is_wanted());
             (*id, wanted.cloned().collect())
         });
-        reported.collect_map()
+        reported.collect()
     }
 
     /// Returns the state of the control-plane components on this node, in their start order.

@@ -17,7 +17,6 @@ use revoada_attest::NodeId;
 use revoada_core::access::{AccessRequest, AccessVerb, cluster_resource};
 use revoada_core::error::ErrorKind;
 use revoada_core::limits;
-use revoada_net::task;
 use revoada_store::access::AuthenticatedCaller;
 use revoada_store::admin::kubernetes::KUBERNETES_NODES_PATH;
 use revoada_supervise::{LogPart, LogPosition, log_begin, log_part};
@@ -203,7 +202,7 @@ impl KubernetesHost {
                 ),
             })
         };
-        let read = task::spawn_blocking(read).await;
+        let read = tokio::task::spawn_blocking(read).await;
         read.unwrap_or_else(|error| Err(refused(ErrorKind::Unavailable, &error.to_string())))
     }
 }

@@ -18,7 +18,6 @@ use futures::FutureExt as _;
 use revoada_core::keyspace::Revision;
 use revoada_core::limits;
 use revoada_core::payloads::{ComponentObservations, ProgramSeen, ProgramState};
-use revoada_net::task::{self, BlockingWork};
 use revoada_supervise::{
     ComponentLaunch, ComponentLifetime, FoundBinary, ReadinessProbe, RetryBackoff, SupervisedComponent,
 };
@@ -69,7 +68,7 @@ pub(super) struct PodComponents {
 /// A write of credentials that is under way.
 struct CredentialsWrite {
     revision: Revision,
-    work: BlockingWork<CredentialsWritten>,
+    work: tokio::task::JoinHandle<CredentialsWritten>,
 }
 
 impl PodComponents {
@@ -170,7 +169,7 @@ impl PodComponents {
             return Ok(folder.is_complete());
         }
         let (revision, now) = (received.revision, host.now());
-        let work = task::spawn_blocking(move || folder.write(&received.value, now));
+        let work = tokio::task::spawn_blocking(move || folder.write(&received.value, now));
         // If it fails, the next tick has to write them again, whatever is left in the folder.
         self.stored = None;
         self.write = Some(CredentialsWrite { revision, work });

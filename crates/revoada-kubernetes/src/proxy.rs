@@ -18,7 +18,6 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use revoada_core::limits;
 use revoada_net::listener::{Connections, PlacedConnection};
-use revoada_net::task;
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::watch;
@@ -80,7 +79,7 @@ pub(super) async fn serve(
                 pass(client, servers, turn).await;
             }
         });
-        task::spawn(async move {
+        tokio::spawn(async move {
             let _place = place;
             passing.await;
         });

@@ -12,7 +12,6 @@ use std::str::FromStr;
 use parking_lot::{Mutex, RwLock};
 use revoada_attest::{NodeId, NodeKey, Signature};
 use revoada_core::limits;
-use revoada_core::sorting::CollectMap as _;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
@@ -308,7 +307,7 @@ impl AddressBook {
     pub fn addresses_of(&self, which: impl Fn(&NodeId) -> bool) -> BTreeMap<NodeId, SocketAddr> {
         let addresses = self.addresses.read();
         let wanted = addresses.iter().filter(|(id, _)| which(id));
-        wanted.map(|(id, known)| (*id, known.address())).collect_map()
+        wanted.map(|(id, known)| (*id, known.address())).collect()
     }
 
     /// Forgets the nodes that `which` returns true for.

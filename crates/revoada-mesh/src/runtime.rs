@@ -12,8 +12,6 @@ use std::time::Duration;
 use openraft_rt::AsyncRuntime;
 use openraft_rt::watch::{Watch, WatchReceiver as _};
 
-use revoada_net::task;
-
 use crate::transport::NodeWire;
 
 /// Pauses between attempts. Code that runs on a [`Runtime`] passes [`Backoff::next_pause`] to its `sleep`, because
@@ -88,7 +86,7 @@ impl Runtime for Tokio {
         T: Send + 'static,
         F: FnOnce() -> T + Send + 'static,
     {
-        task::spawn_blocking(work).await.map_err(io::Error::other)
+        tokio::task::spawn_blocking(work).await.map_err(io::Error::other)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Pauses between attempts, each twice as long as the one before.
 //!
 //! Bootstrap has its own pauses, which depend on the answers of the other members. The delay before a job is
-//! rescheduled follows that job's policy, in `revoada_core::jobs`.
+//! rescheduled follows that job's policy, in `revoada_scheduler`.
 
 use std::time::Duration;
 

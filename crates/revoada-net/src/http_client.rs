@@ -29,7 +29,6 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::byte_stream::ByteStream;
-use crate::task;
 
 /// The longest time that a kept connection may take until it is ready. One whose server does not read is given up.
 const READY_MAX: Duration = Duration::from_secs(3);
@@ -176,7 +175,7 @@ fn open_boxed(
 ) -> BoxFuture<'static, hyper::Result<SendRequest<SentBody>>> {
     Box::pin(async move {
         let (sender, connection) = http1::handshake::<_, SentBody>(TokioIo::new(stream)).await?;
-        task::spawn(async move {
+        tokio::spawn(async move {
             tokio::select! {
                 ended = connection.with_upgrades() => log_end(ended),
                 () = end => {}
@@ -221,7 +220,7 @@ fn open_http2_boxed(
             .initial_connection_window_size(settings.connection_window_bytes)
             .handshake::<_, SentBody>(TokioIo::new(stream))
             .await?;
-        task::spawn(async move { log_end(connection.await) });
+        tokio::spawn(async move { log_end(connection.await) });
         Ok(sender)
     })
 }

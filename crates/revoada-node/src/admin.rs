@@ -28,7 +28,6 @@ use revoada_attest::NodeId;
 use revoada_core::limits;
 use revoada_core::policy::{survives, voters_declared};
 use revoada_core::roles::{MemberLiveness, NodeState, RoleNote};
-use revoada_core::sorting::{CollectMap as _, SharedSort as _};
 use revoada_core::timestamp::milliseconds;
 use revoada_core::{Digest, FeatureLevel, Role, machine::ReplicatedState};
 use revoada_mesh::consensus::ExtraRequestHandler;
@@ -275,7 +274,7 @@ impl<R: Runtime> NodeAdmin<R> {
         let mut nodes = Vec::new();
         let reported = view.iter().filter(|(_, peer)| peer.membership == MemberLiveness::Alive);
         let reported = reported.map(|(id, peer)| (*id, peer.facts.clock_ms));
-        let clocks = health::clocks_apart(now_ms, reported.chain([(driver.me, now_ms)]).collect_map());
+        let clocks = health::clocks_apart(now_ms, reported.chain([(driver.me, now_ms)]).collect());
         for id in ids {
             let me = id == driver.me;
             let record = roles.get(&id);
@@ -377,7 +376,7 @@ impl<R: Runtime> NodeAdmin<R> {
                     .map_or_else(Vec::new, |facts| facts.programs.clone()),
             });
         }
-        nodes.order_by(|a, b| a.name.cmp(&b.name));
+        nodes.sort_by(|a, b| a.name.cmp(&b.name));
         // Initial members that have not joined yet count as well, so that the desired number of voters stays the same
         // while the cluster is bootstrapped.
         let awaited = driver

@@ -31,7 +31,6 @@ use revoada_attest::NodeId;
 use revoada_core::cluster_file::ClusterFile;
 use revoada_core::error::{ErrorChain, causes};
 use revoada_core::limits;
-use revoada_core::sorting::CollectMap as _;
 use revoada_mesh::consensus::peers::PeerLinks;
 use revoada_mesh::consensus::{BootstrapResult, Consensus};
 use revoada_mesh::disk_id::{DiskId, PresentedDisk};
@@ -212,7 +211,7 @@ impl BootstrapPause {
         let last_answers = answers
             .iter()
             .map(|(id, hello)| (*id, (hello.bootstrapped, hello.shown, hello.your_first_disk)))
-            .collect_map();
+            .collect();
         let has_changed = std::mem::replace(&mut self.last_answers, last_answers) != self.last_answers;
         self.last = if refused {
             // A node that refuses this one does not change its mind soon, and logs each attempt.

@@ -24,7 +24,6 @@ use revoada_core::policy::{
     ReplicationStatus, RoleIntent, RolePlan, admissible, plan, recorded_drain,
 };
 use revoada_core::roles::{MemberLiveness, NodeLocation, RoleNote};
-use revoada_core::sorting::CollectMap as _;
 use revoada_core::timestamp::milliseconds;
 use revoada_mesh::addresses::OwnAddress;
 use revoada_mesh::consensus::{Consensus, ExpiredLeases, ProposeError, RaftView};
@@ -307,7 +306,7 @@ impl<R: Runtime> RoleDriver<R> {
                 };
                 (*id, seen)
             })
-            .collect_map();
+            .collect();
         let mut seen = self.seen.clone();
         if let Some(location) = &mut seen.location {
             location.address = self.address.get().to_string();
@@ -349,7 +348,7 @@ impl<R: Runtime> RoleDriver<R> {
                     },
                 )
             })
-            .collect_map();
+            .collect();
         let initial_members = self.cluster_file.initial_members().iter().map(|(id, initial_member)| {
             let location = NodeLocation {
                 address: String::new(),
@@ -373,7 +372,7 @@ impl<R: Runtime> RoleDriver<R> {
             voters: raft.voters.clone(),
             learners: raft.learners.clone(),
             membership_change_in_flight: raft.changing,
-            founders: initial_members.collect_map(),
+            founders: initial_members.collect(),
         }
     }
 

@@ -13,7 +13,6 @@ use parking_lot::Mutex;
 use revoada_attest::NodeId;
 use revoada_core::limits;
 use revoada_core::roles::Roles;
-use revoada_core::sorting::CollectMap as _;
 use revoada_core::text::byte_size;
 use revoada_core::timestamp::Timestamp;
 use revoada_core::untrusted::UntrustedNodes;
@@ -164,7 +163,7 @@ impl ObservedEvents {
             let loss_ms = record.last_loss_ms?;
             Some((record.id, (loss_ms, record.lost_since_ms.is_some())))
         });
-        let failures: BTreeMap<_, _> = failures.collect_map();
+        let failures: BTreeMap<_, _> = failures.collect();
         let before = self.failures.replace(failures.clone()).unwrap_or_else(|| {
             let mut older = failures.clone();
             older.retain(|_, (loss_ms, _)| self.started_ms.is_none_or(|started_ms| *loss_ms < started_ms));

@@ -18,7 +18,6 @@ use revoada_core::name_order::NaturalName;
 use revoada_core::payloads::ProgramState;
 use revoada_core::policy::PolicyObservations;
 use revoada_core::roles::MemberLiveness;
-use revoada_core::sorting::SharedSort as _;
 use revoada_mesh::membership::GossipPeer;
 use revoada_mesh::runtime::{Instant as _, InstantOf, Runtime, elapsed};
 
@@ -122,7 +121,7 @@ impl<R: Runtime> RoleDriver<R> {
                 name: record.name.clone(),
             })
             .collect();
-        members.order_by(|a, b| {
+        members.sort_by(|a, b| {
             let rank = |node: &NodeId| (*node == self.me, observed.voters.contains(node));
             rank(&a.id)
                 .cmp(&rank(&b.id))

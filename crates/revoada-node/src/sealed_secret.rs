@@ -12,7 +12,6 @@ use crypto_box::aead::OsRng;
 use crypto_box::{PublicKey, SecretKey};
 use ed25519_dalek::{SigningKey, VerifyingKey};
 use revoada_attest::{NodeId, NodeKey};
-use revoada_core::sorting::CollectMap as _;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -88,7 +87,7 @@ impl SealedSecret {
     #[must_use]
     pub fn for_node(&self, node: NodeId) -> Self {
         let copy = self.boxes.get(&node).map(|sealed| (node, sealed.clone()));
-        let boxes = copy.into_iter().collect_map();
+        let boxes = copy.into_iter().collect();
         Self { boxes }
     }
 

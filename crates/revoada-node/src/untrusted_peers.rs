@@ -7,7 +7,6 @@ use std::sync::Arc;
 use parking_lot::{Mutex, RwLock};
 use revoada_attest::NodeId;
 use revoada_core::roles::{MemberLiveness, NodeState};
-use revoada_core::sorting::SharedSort as _;
 use revoada_core::untrusted::{UntrustedNodes, UntrustedRecord};
 use revoada_mesh::addresses::AddressBook;
 use revoada_mesh::transport::Hello;
@@ -87,7 +86,7 @@ impl UntrustedPeers {
             token: record.permit.short(),
         };
         let mut nodes: Vec<_> = committed.nodes().map(status).collect();
-        nodes.order_by(|a, b| (a.name.len(), &a.name).cmp(&(b.name.len(), &b.name)));
+        nodes.sort_by(|a, b| (a.name.len(), &a.name).cmp(&(b.name.len(), &b.name)));
         nodes
     }
 }

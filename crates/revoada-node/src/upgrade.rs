@@ -13,7 +13,6 @@ use revoada_core::FeatureLevel;
 use revoada_core::keyspace::{FIRST_REVISION, KeyRange, KeyspaceOperation, NO_LEASE, RangeQuery, Txn, TxnOp, space};
 use revoada_core::machine::{ClusterCommand, ReplicatedState};
 use revoada_core::roles::MemberLiveness;
-use revoada_core::sorting::{CollectMap as _, SharedSort as _};
 use revoada_mesh::consensus::ProposeError;
 use revoada_mesh::membership::NodeFacts;
 use revoada_mesh::runtime::{PeriodicTimer, Runtime};
@@ -97,7 +96,7 @@ pub(crate) async fn announce<R: Runtime>(driver: RoleDriver<R>, mine: watch::Rec
         let announced = view
             .iter()
             .map(|(id, peer)| (*id, VersionAnnouncement::of(&peer.facts)));
-        let announced: BTreeMap<NodeId, VersionAnnouncement> = announced.chain([(driver.me, mine)]).collect_map();
+        let announced: BTreeMap<NodeId, VersionAnnouncement> = announced.chain([(driver.me, mine)]).collect();
         let changes = driver.consensus.read(|state| changes(state, &announced));
         if changes.is_empty() {
             continue;
@@ -166,7 +165,7 @@ pub(crate) fn status<R: Runtime>(driver: &RoleDriver<R>) -> Option<UpgradeStatus
                 outdated(driver.supports, node, seen, is_up)
             })
             .collect();
-        waits_for.order_by(|a, b| a.node.cmp(&b.node));
+        waits_for.sort_by(|a, b| a.node.cmp(&b.node));
         Some(UpgradeStatus {
             to: driver.supports.number(),
             waits_for,

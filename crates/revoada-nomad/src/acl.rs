@@ -6,7 +6,7 @@
 use axum::http::{StatusCode, header};
 use revoada_core::access::{AccessKind, AccessObject, ReadyRole, TokenSpec, bearer_token};
 use revoada_core::error::ErrorKind;
-use revoada_core::jobs::WorkId;
+use revoada_scheduler::WorkId;
 use revoada_store::access::users::TokenCreation;
 use revoada_store::access::{AccessState, Credential};
 use serde_json::Value;

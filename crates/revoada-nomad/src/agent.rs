@@ -8,7 +8,7 @@ use axum::http::StatusCode;
 use revoada_core::access::AccessVerb;
 use revoada_core::access::cluster_resource::NODES;
 use revoada_core::error::ErrorKind;
-use revoada_core::jobs::{WorkCommand, WorkNode};
+use revoada_scheduler::{WorkCommand, WorkNode};
 use serde_json::Value;
 use serde_json::Value::Null;
 

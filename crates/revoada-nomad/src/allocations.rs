@@ -5,7 +5,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 
 use revoada_core::access::AccessVerb;
-use revoada_core::jobs::{Allocation, JobEvaluation, NamespaceService, WorkCommand};
+use revoada_scheduler::{Allocation, JobEvaluation, NamespaceService, WorkCommand};
 use serde_json::Value;
 
 use crate::call::{AuditedChange, NomadAnswer, NomadCall, parse_id};

@@ -8,8 +8,7 @@ use axum::response::Response;
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 use revoada_core::error::ErrorKind;
-use revoada_core::jobs::{NamespacedName, WorkCommand, WorkId, WorkOutcome, WorkState};
-use revoada_net::task;
+use revoada_scheduler::{NamespacedName, WorkCommand, WorkId, WorkOutcome, WorkState};
 use revoada_store::access::{AccessControl, AuthenticatedCaller, CallerStanding};
 use revoada_store::audit::AuditTrail;
 use serde_json::Value;
@@ -49,7 +48,7 @@ impl NomadServer {
         work: Box<dyn FnOnce() -> Result<T, NomadRefusal> + Send>,
     ) -> Result<T, NomadRefusal> {
         let worker = Arc::clone(&self.workers).acquire_owned().await;
-        let done = task::spawn_blocking(move || {
+        let done = tokio::task::spawn_blocking(move || {
             let _worker = worker;
             work()
         });

@@ -12,7 +12,7 @@ use axum::response::Response;
 use revoada_core::access::AccessVerb;
 use revoada_core::access::cluster_resource::NODES;
 use revoada_core::error::{ErrorChain, ErrorKind};
-use revoada_core::jobs::{Allocation, WorkId, WorkNode, WorkNodeStatus};
+use revoada_scheduler::{Allocation, WorkId, WorkNode, WorkNodeStatus};
 
 use crate::call::{AuditedChange, NomadAnswer, NomadCall, parse_id, read_body};
 use crate::limits::{AGENT_WAIT_MAX, BODY_BYTES_INLINE_MAX};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use axum::extract::Request;
 use axum::response::Response;
-use revoada_core::jobs::{WorkCommand, WorkId, WorkOutcome, WorkRefused, WorkState};
+use revoada_scheduler::{WorkCommand, WorkId, WorkOutcome, WorkRefused, WorkState};
 use tokio::sync::watch;
 
 /// This node does not lead any more, or has no majority. Nothing was changed.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use revoada_core::access::AccessVerb;
 use revoada_core::error::ErrorKind;
-use revoada_core::jobs::{JobDeployment, WorkCommand, WorkId};
+use revoada_scheduler::{JobDeployment, WorkCommand, WorkId};
 
 use crate::call::{AuditedChange, NomadAnswer, NomadCall, parse_id};
 use crate::job_changes::evaluation_fields;
@@ -77,7 +77,7 @@ impl DeploymentAction {
     }
 
     fn command(self, subject: &JobDeployment, fields: &mut RequestFields) -> Result<WorkCommand, NomadRefusal> {
-        use revoada_core::jobs::DeploymentStatus::{Paused, Running};
+        use revoada_scheduler::DeploymentStatus::{Paused, Running};
         let deployment = subject.id;
         let invalid = |text| Err(NomadRefusal::of_server(ErrorKind::Invalid, text));
         Ok(match self {

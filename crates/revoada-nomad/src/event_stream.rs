@@ -9,7 +9,7 @@ use axum::http::StatusCode;
 use base64::Engine as _;
 use revoada_core::access::AccessVerb;
 use revoada_core::access::cluster_resource::{NODE_LOGS, NODES};
-use revoada_core::jobs::{WorkId, WorkState};
+use revoada_scheduler::{WorkId, WorkState};
 use revoada_store::access::CallerStanding;
 use serde_json::Value;
 use tokio::sync::watch;

@@ -3,8 +3,8 @@
 use axum::body::Body;
 use base64::Engine as _;
 use revoada_core::access::AccessVerb;
-use revoada_core::jobs::{JobSpec, JobVersion, NamespacedName, WorkCommand, WorkId, WorkNode, WorkOutcome, WorkState};
 use revoada_jobspec::host_options;
+use revoada_scheduler::{JobSpec, JobVersion, NamespacedName, WorkCommand, WorkId, WorkNode, WorkOutcome, WorkState};
 use serde_json::Value;
 
 use crate::call::{AuditedChange, NomadAnswer, NomadCall};
@@ -224,7 +224,7 @@ pub(crate) async fn force_launch(call: &mut NomadCall, id: &str) -> NomadAnswer 
 /// Finds a node by its id or its name. One that was purged is still in the claims of its data.
 fn node_with_data(state: &WorkState, text: &str) -> Result<WorkId, NomadRefusal> {
     let claims = state
-        .all::<revoada_core::jobs::DataClaim>()
+        .all::<revoada_scheduler::DataClaim>()
         .map(|one| (one.node, &one.node_name));
     let mut known = claims.chain(state.all::<WorkNode>().map(|node| (node.id, &node.name)));
     let named = known.find(|(_, name)| *name == text).map(|(id, _)| id);

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use revoada_core::jobs::{Allocation, ClientStatus, DesiredStatus, JobDeployment, JobRecord, JobVersion, ScalingEvent};
+use revoada_scheduler::{Allocation, ClientStatus, DesiredStatus, JobDeployment, JobRecord, JobVersion, ScalingEvent};
 use serde_json::Value;
 use serde_json::Value::Null;
 

@@ -3,8 +3,8 @@
 //! Requests are read field by field from a value, because Go matches names in any case and takes `null` for "not set".
 //! Rejected: a derived type for each request, which does neither.
 
-use revoada_core::jobs::{StringMap, WorkId};
 use revoada_core::timestamp::Timestamp;
+use revoada_scheduler::{StringMap, WorkId};
 use serde_json::Value;
 
 use crate::refusal::NomadRefusal;

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 /// The largest body with a job: its JSON, its file and the file's variables.
-pub(crate) const JOB_BODY_BYTES_MAX: usize = 3 * revoada_core::jobs::limits::JOB_BYTES_MAX;
+pub(crate) const JOB_BODY_BYTES_MAX: usize = 3 * revoada_scheduler::limits::JOB_BYTES_MAX;
 /// The largest body of any other request. JSON may spell one byte of a variable with six.
-pub(crate) const BODY_BYTES_MAX: usize = 8 * revoada_core::jobs::limits::VARIABLE_BYTES_MAX;
+pub(crate) const BODY_BYTES_MAX: usize = 8 * revoada_scheduler::limits::VARIABLE_BYTES_MAX;
 /// The largest body that is parsed on the runtime's own thread.
 pub(crate) const BODY_BYTES_INLINE_MAX: usize = 16 << 10;
 /// The longest time that a client may take to send a body.

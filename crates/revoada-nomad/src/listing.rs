@@ -5,7 +5,7 @@
 
 use axum::http::{HeaderValue, StatusCode};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
-use revoada_core::jobs::{NamespacedName, RecordIndexes, WorkId};
+use revoada_scheduler::{NamespacedName, RecordIndexes, WorkId};
 use serde_json::Value;
 
 use crate::call::{NomadAnswer, encode};

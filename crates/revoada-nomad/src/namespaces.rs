@@ -3,7 +3,7 @@
 use axum::body::Body;
 use axum::http::StatusCode;
 use revoada_core::access::AccessVerb;
-use revoada_core::jobs::{JobNamespace, NamespacedName, WorkCommand};
+use revoada_scheduler::{JobNamespace, NamespacedName, WorkCommand};
 use serde_json::Value;
 use serde_json::Value::Null;
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use revoada_core::access::AccessVerb;
 use revoada_core::access::cluster_resource::NODES;
-use revoada_core::jobs::{JobRecord, NodeDrain, WorkCommand, WorkId, WorkNode, WorkState};
+use revoada_scheduler::{JobRecord, NodeDrain, WorkCommand, WorkId, WorkNode, WorkState};
 use serde_json::Value;
 use serde_json::Value::Null;
 

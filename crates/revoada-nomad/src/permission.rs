@@ -4,7 +4,7 @@
 //! the role `view` does not read them. Rejected: Nomad's policies, a second language for the same users.
 
 use revoada_core::access::{AccessRequest, AccessVerb, GROUP, HOST_ACCESS, JOBS_GROUP};
-use revoada_core::jobs::NamespacedName;
+use revoada_scheduler::NamespacedName;
 use revoada_store::StoreError;
 use revoada_store::access::CallerStanding;
 

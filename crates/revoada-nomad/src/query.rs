@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use percent_encoding::percent_decode_str;
 use revoada_core::go_syntax::{parse_bool, parse_duration};
-use revoada_core::jobs::{DEFAULT_NAMESPACE, WorkId};
+use revoada_scheduler::{DEFAULT_NAMESPACE, WorkId};
 
 use crate::refusal::NomadRefusal;
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::Response;
 use revoada_core::access::AccessVerb;
-use revoada_core::jobs::{
+use revoada_scheduler::{
     Allocation, JobDeployment, JobEvaluation, JobRecord, JobVariable, NamespacedName, WorkId, WorkRecord, WorkState,
     WorkTable,
 };

@@ -6,8 +6,8 @@ use axum::body::Body;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::Response;
 use revoada_core::error::{ErrorChain, ErrorKind};
-use revoada_core::jobs::WorkRefused;
 use revoada_jobspec::InvalidJob;
+use revoada_scheduler::WorkRefused;
 use revoada_store::StoreError;
 
 use crate::{JobsUnavailable, WorkFailure};

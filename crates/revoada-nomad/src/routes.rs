@@ -13,7 +13,7 @@ use futures::future::BoxFuture;
 use http_body_util::BodyExt as _;
 use revoada_core::access::cluster_resource::{METRICS, NODES};
 use revoada_core::error::ErrorKind;
-use revoada_core::jobs::WorkTable::{
+use revoada_scheduler::WorkTable::{
     self, Allocations, Deployments, Evaluations, Jobs, Namespaces, Nodes, Variables, Versions,
 };
 use revoada_store::access::{AccessControl, AuthenticatedCaller};

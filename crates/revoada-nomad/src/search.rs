@@ -6,8 +6,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use revoada_core::access::AccessVerb;
 use revoada_core::access::cluster_resource::NODES;
-use revoada_core::jobs::{Allocation, JobDeployment, JobEvaluation, JobRecord, JobSpec, WorkId, WorkNode};
-use revoada_core::sorting::CollectMap as _;
+use revoada_scheduler::{Allocation, JobDeployment, JobEvaluation, JobRecord, JobSpec, WorkId, WorkNode};
 use serde_json::Value;
 
 use crate::call::{NomadAnswer, NomadCall};
@@ -65,7 +64,7 @@ pub(crate) async fn search(call: &mut NomadCall, body: Body, is_fuzzy: bool) -> 
         true => answer(&view, fuzzy_matches(&view, &contexts), FUZZY_MATCHES_MAX),
         false => {
             let matches = contexts.iter().map(|name| (*name, prefix_matches(&view, name)));
-            answer(&view, matches.collect_map(), PREFIX_MATCHES_MAX)
+            answer(&view, matches.collect(), PREFIX_MATCHES_MAX)
         }
     };
     Ok(with_read_headers(call.server.offload(Box::new(search)).await?, index))

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use axum::body::Body;
 use revoada_core::access::AccessVerb;
 use revoada_core::error::ErrorKind;
-use revoada_core::jobs::limits::JOB_BYTES_MAX;
-use revoada_core::jobs::{
+use revoada_jobspec::{AdmittedJob, InvalidJob, JobFileVariables, JobTarget};
+use revoada_scheduler::limits::JOB_BYTES_MAX;
+use revoada_scheduler::{
     DEFAULT_NAMESPACE, JobDocument, JobNamespace, JobRecord, JobRegistration, JobSource, JobVersion, NamespacedName,
     WorkCommand, WorkState,
 };
-use revoada_jobspec::{AdmittedJob, InvalidJob, JobFileVariables, JobTarget};
 use serde_json::Value;
 use serde_json::Value::Null;
 

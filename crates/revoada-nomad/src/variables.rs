@@ -9,7 +9,7 @@ use axum::body::Body;
 use axum::http::StatusCode;
 use revoada_core::access::AccessVerb;
 use revoada_core::error::ErrorKind;
-use revoada_core::jobs::{JobRecord, JobSpec, JobVariable, JobVersion, NamespacedName, WorkCommand, WorkState};
+use revoada_scheduler::{JobRecord, JobSpec, JobVariable, JobVersion, NamespacedName, WorkCommand, WorkState};
 use serde_json::Value;
 
 use crate::call::{AuditedChange, NomadAnswer, NomadCall, empty_response, with_index};

@@ -9,7 +9,6 @@ use axum::body::{Body, HttpBody as _};
 use axum::http::StatusCode;
 use bytes::Bytes;
 use http_body_util::BodyExt as _;
-use revoada_net::task;
 use tokio::time::{Instant, timeout};
 
 use crate::limits::{BODY_LINGER_MAX, BODY_PROGRESS_BYTES_MIN, BODY_WAIT_MAX};
@@ -64,7 +63,7 @@ impl PacedBody {
     pub fn linger(mut self) {
         if !self.has_ended {
             let discard = async move { while let Ok(Some(_)) = self.next().await {} };
-            task::spawn(timeout(BODY_LINGER_MAX, discard));
+            tokio::spawn(timeout(BODY_LINGER_MAX, discard));
         }
     }
 }

@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use axum::http::StatusCode;
 use bytes::Bytes;
 use revoada_content::{ContentService, ImageDigest, ManifestRecord};
-use revoada_net::task;
 use serde::Deserialize;
 
 use crate::limits::{INLINE_MANIFEST_BYTES_MAX, MANIFEST_PARTS_MAX, REFERRER_BYTES_MAX};
@@ -100,7 +99,7 @@ impl ParsedManifest {
         if bytes.len() <= INLINE_MANIFEST_BYTES_MAX {
             return Self::parse_here(bytes, stated);
         }
-        let parsed = task::spawn_blocking(move || Self::parse_here(bytes, stated)).await;
+        let parsed = tokio::task::spawn_blocking(move || Self::parse_here(bytes, stated)).await;
         parsed.map_err(|_| RegistryError::new(RegistryCode::Unavailable, "the node is stopping: try again"))?
     }
 

@@ -12,7 +12,6 @@ use bytes::Bytes;
 use revoada_core::access::AccessKind;
 use revoada_core::resource::ResourceRef;
 use revoada_core::snapshot::{SnapshotAppender, SnapshotItem, SnapshotReader, section};
-use revoada_core::sorting::CollectMap as _;
 
 use crate::backend::{SnapshotResult, StoreBackend};
 use crate::error::StoreError;
@@ -46,7 +45,7 @@ impl SnapshotUsers {
     pub(crate) fn decode(section: &[u8]) -> Result<Self, StoreError> {
         let objects: Vec<(ResourceRef, Bytes)> = cbor4ii::serde::from_slice(section)
             .map_err(|error| StoreError::invalid_because("the snapshot's users cannot be read", error))?;
-        Ok(Self(objects.into_iter().collect_map()))
+        Ok(Self(objects.into_iter().collect()))
     }
 
     /// Counts the users.

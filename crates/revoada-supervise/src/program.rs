@@ -12,7 +12,6 @@ use parking_lot::Mutex;
 use revoada_core::limits;
 use revoada_core::payloads::{ProgramSeen, ProgramState};
 use revoada_net::socket_table::port_owner;
-use revoada_net::task;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::unix::pipe;
@@ -100,7 +99,7 @@ impl SupervisedComponent {
             outdated: Arc::default(),
         };
         let outdated = supervised.outdated.clone();
-        let task = task::spawn(supervised.run());
+        let task = tokio::spawn(supervised.run());
         Self {
             seen,
             stop,
@@ -193,7 +192,7 @@ impl ComponentSupervisor {
             self.launch.arguments.clone(),
             self.launch.reads.clone(),
         );
-        let found = task::spawn_blocking(move || {
+        let found = tokio::task::spawn_blocking(move || {
             let found = find()?;
             let fingerprint = fingerprint(&found, &arguments, &reads);
             let fingerprint = fingerprint
@@ -358,7 +357,7 @@ impl ComponentSupervisor {
     /// Explains an unexpected exit: another process has its port, or else its last line gives the reason.
     async fn why_it_ended(&self, how: &str, last_line: &str) -> String {
         let address = self.launch.probe.address;
-        let holder = task::spawn_blocking(move || port_owner(address)).await;
+        let holder = tokio::task::spawn_blocking(move || port_owner(address)).await;
         if let Ok(Some(holder)) = holder {
             let other = self
                 .launch

@@ -13,7 +13,6 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use revoada_client::{Failure, PathBuilder};
 use revoada_core::error::ErrorKind;
-use revoada_net::task;
 use revoada_store::access::AuthenticatedCaller;
 use serde::de::DeserializeOwned;
 use tokio::sync::OnceCell;
@@ -100,7 +99,7 @@ pub async fn parse<T: DeserializeOwned + Send + 'static>(body: Bytes) -> Result<
 
 /// Runs work that would hold up the node's own thread.
 pub async fn off_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Failure> {
-    let done = task::spawn_blocking(work).await;
+    let done = tokio::task::spawn_blocking(work).await;
     done.map_err(|error| Failure::of(ErrorKind::Unavailable, &error))
 }
 

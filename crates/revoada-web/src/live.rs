@@ -11,7 +11,6 @@ use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse as _, Response};
 use futures::{StreamExt as _, stream};
-use revoada_net::task;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep};
 
@@ -54,7 +53,7 @@ impl LiveStream {
     /// Ends the session if its credential was revoked. During an election that takes a while, which no event waits for.
     fn check_credential(&self) {
         let (page, secret) = (self.page.clone(), self.secret.clone());
-        task::spawn(async move { drop(page.admit(&secret).await) });
+        tokio::spawn(async move { drop(page.admit(&secret).await) });
     }
 
     fn change(&mut self) -> Option<&'static str> {

@@ -4,8 +4,8 @@
 
 use revoada_client::PathBuilder;
 use revoada_core::access::{AccessRequest, AccessVerb};
-use revoada_core::jobs::DEFAULT_NAMESPACE;
 use revoada_core::resource::ResourceRef;
+use revoada_scheduler::DEFAULT_NAMESPACE;
 
 use crate::calls::nomad_path;
 use crate::query::{PageQuery, link};

@@ -11,7 +11,6 @@ use revoada_faces::etcd::{AutoCompaction, CertificateName, EtcdFace, EtcdOptions
 use revoada_faces::native::{Failure, NativeFace, boot_failed};
 use revoada_host::config::{CompactionRule, EtcdBounds, Quota};
 use revoada_host::{ApiContext, EtcdApiContext, EtcdRequestHandler, NodeApis, PeerCertificate};
-use revoada_net::task;
 use revoada_store::KeyspaceRoom;
 use tower::Service as _;
 
@@ -65,7 +64,7 @@ impl NodeApis for NativeFaces {
             } else {
                 operators
             });
-        task::spawn(face.clone().run_maintenance());
+        tokio::spawn(face.clone().run_maintenance());
         let service = face.service();
         Arc::new(move |call| service.clone().call(call).boxed())
     }

@@ -20,9 +20,14 @@ pub mod pods;
 pub mod simulation;
 pub mod system;
 
+/// The decisions of revoada, without I/O: declarations, topologies, roles, the keyspace, and the scheduler of jobs.
+pub mod core {
+    pub use revoada_core::*;
+    pub use revoada_scheduler as jobs;
+}
+
 pub use revoada_attest as attest;
 pub use revoada_client as client;
-pub use revoada_core as core;
 pub use revoada_host as node;
 pub use revoada_store as store;
 

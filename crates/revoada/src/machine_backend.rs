@@ -20,7 +20,6 @@ use parking_lot::RwLock;
 use revoada_core::declaration::BackendKind;
 use revoada_core::resource::{KindSelector, ResourceRef};
 use revoada_host::BackendFailure;
-use revoada_net::task;
 use revoada_store::locked_file::{LockRefusal, LockedFile};
 use revoada_store::{
     ApplyRequest, ApplyResult, BackendHealth, Capabilities, DeleteResult, HealthCheck, ListRequest, ReadOptions,
@@ -84,7 +83,7 @@ impl<B: StoreBackend + 'static> MachineBackend<B> {
         Ok(Self {
             kind,
             state,
-            waits: Some(task::spawn(waiting).abort_handle()),
+            waits: Some(tokio::spawn(waiting).abort_handle()),
         })
     }
 

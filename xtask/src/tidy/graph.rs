@@ -18,11 +18,10 @@ const BLOCK: &str = "<!-- crate-graph -->";
 const ALLOWED: &[(&str, &[&str])] = &[
     // Replaces a dependency of openraft by [patch.crates-io].
     ("base2histogram", &[]),
-    ("display-more", &[]),
-    ("jsonpath-rust", &[]),
     ("revoada-attest", &[]),
     ("revoada-core", &["revoada-attest"]),
     ("revoada-store", &["revoada-core"]),
+    ("revoada-scheduler", &["revoada-core"]),
     ("revoada-net", &[]),
     ("revoada-supervise", &["revoada-net", "revoada-core"]),
     (
@@ -61,15 +60,25 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "revoada-attest",
         ],
     ),
-    ("revoada-jobspec", &["revoada-core"]),
-    ("revoada-agent", &["revoada-supervise", "revoada-net", "revoada-core"]),
+    ("revoada-jobspec", &["revoada-scheduler", "revoada-core"]),
+    (
+        "revoada-agent",
+        &["revoada-scheduler", "revoada-supervise", "revoada-net", "revoada-core"],
+    ),
     (
         "revoada-nomad",
-        &["revoada-jobspec", "revoada-store", "revoada-net", "revoada-core"],
+        &[
+            "revoada-scheduler",
+            "revoada-jobspec",
+            "revoada-store",
+            "revoada-net",
+            "revoada-core",
+        ],
     ),
     (
         "revoada-jobs",
         &[
+            "revoada-scheduler",
             "revoada-agent",
             "revoada-nomad",
             "revoada-jobspec",
@@ -97,6 +106,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "revoada-web",
         &[
+            "revoada-scheduler",
             "revoada-sim",
             "revoada-client",
             "revoada-store",
@@ -137,6 +147,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "revoada",
         &[
+            "revoada-scheduler",
             "revoada-host",
             "revoada-web",
             "revoada-content",

@@ -8,11 +8,11 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use revoada_core::jobs::{
-    Allocation, ClientStatus, DesiredStatus, META_DEPENDS_ON, NodeAssignment, PeerAllocation, WorkId,
-};
 use revoada_net::socket_table::port_owner;
 use revoada_net::task;
+use revoada_scheduler::{
+    Allocation, ClientStatus, DesiredStatus, META_DEPENDS_ON, NodeAssignment, PeerAllocation, WorkId,
+};
 use tokio::net::TcpSocket;
 use tokio::time::timeout;
 

@@ -6,11 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use revoada_core::jobs::limits::TASK_EVENTS_KEPT;
-use revoada_core::jobs::{
+use revoada_scheduler::limits::TASK_EVENTS_KEPT;
+use revoada_scheduler::{
     AllocationHealth, AllocationState, ClientStatus, StringMap, TaskEvent, TaskPhase, TaskSpec, TaskState,
 };
-use revoada_core::sorting::CollectMap as _;
 use serde::{Deserialize, Serialize};
 
 use super::events::{self, event};
@@ -387,7 +386,7 @@ impl AllocationBoard {
             tasks: self
                 .tasks()
                 .map(|task| (task.spec.name.clone(), task.stored.state.clone()))
-                .collect_map(),
+                .collect(),
             health: self.progress.health.clone(),
             services: services.cloned().collect(),
             ready: is_serving && self.checks_pass() && main.all(|task| stays(&task.spec.name)),

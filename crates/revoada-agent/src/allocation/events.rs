@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use revoada_core::go_syntax::format_duration_ns;
-use revoada_core::jobs::TaskEvent;
-use revoada_core::jobs::limits::TASK_MESSAGE_BYTES_MAX;
 use revoada_core::text::is_hidden;
+use revoada_scheduler::TaskEvent;
+use revoada_scheduler::limits::TASK_MESSAGE_BYTES_MAX;
 
 use crate::clock::unix_time_ns;
 use crate::supervisor::protocol::TaskExit;

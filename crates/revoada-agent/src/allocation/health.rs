@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use revoada_core::jobs::{AllocationHealth, TaskPhase, WorkId};
+use revoada_scheduler::{AllocationHealth, TaskPhase, WorkId};
 use tokio::time::Instant;
 
 use super::board::AllocationBoard;

@@ -3,7 +3,7 @@
 //! Both are functions of the board alone, so an agent that adopts an allocation continues wherever the last one was.
 //! Rejected: Nomad's state machine of the allocation, which is a second state to store.
 
-use revoada_core::jobs::{META_ORDERED_INIT, TaskPhase, TaskSpec};
+use revoada_scheduler::{META_ORDERED_INIT, TaskPhase, TaskSpec};
 
 use super::board::{AllocationBoard, AllocationEnding, BoardTask, StoredTask};
 

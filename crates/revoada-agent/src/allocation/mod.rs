@@ -25,10 +25,10 @@ use std::time::Duration;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use revoada_core::error::ErrorChain;
-use revoada_core::jobs::{
+use revoada_net::task;
+use revoada_scheduler::{
     Allocation, ClientStatus, DesiredStatus, JobVersion, NodeAssignment, StringMap, TaskSpec, WorkId,
 };
-use revoada_net::task;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 

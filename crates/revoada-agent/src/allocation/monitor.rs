@@ -7,11 +7,11 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use revoada_core::jobs::StringMap;
-use revoada_core::jobs::limits::TASKS_OUTLIVE_NODE;
 use revoada_core::timestamp::milliseconds;
 use revoada_net::backoff::Backoff;
 use revoada_net::task;
+use revoada_scheduler::StringMap;
+use revoada_scheduler::limits::TASKS_OUTLIVE_NODE;
 use revoada_supervise::guard::RESET_WITHIN;
 use rustix::process::Signal;
 use tokio::sync::{oneshot, watch};

@@ -5,9 +5,9 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use revoada_core::jobs::{NodeAssignment, StringMap, TaskTemplate};
 use revoada_net::random::insecure_random_u64;
 use revoada_net::task;
+use revoada_scheduler::{NodeAssignment, StringMap, TaskTemplate};
 use tokio::time::{sleep, timeout};
 
 use super::admission;

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use revoada_core::jobs::{ClientStatus, DesiredStatus, TaskPhase};
 use revoada_net::task;
+use revoada_scheduler::{ClientStatus, DesiredStatus, TaskPhase};
 
 use super::AllocationRunner;
 use super::board::AllocationBoard;

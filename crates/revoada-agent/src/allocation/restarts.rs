@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use revoada_core::jobs::{JobType, META_RESTART, RestartPolicy, TaskGroup, TaskSpec};
 use revoada_net::backoff::Backoff;
+use revoada_scheduler::{JobType, META_RESTART, RestartPolicy, TaskGroup, TaskSpec};
 use serde::{Deserialize, Serialize};
 
 use super::events::duration_text;

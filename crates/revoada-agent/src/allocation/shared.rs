@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use revoada_core::jobs::{AllocationState, NodeAssignment, NodeFingerprint, WorkId};
+use revoada_scheduler::{AllocationState, NodeAssignment, NodeFingerprint, WorkId};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use revoada_core::jobs::{TaskEvent, TaskPhase, TaskSpec};
 use revoada_net::random::insecure_random_u64;
+use revoada_scheduler::{TaskEvent, TaskPhase, TaskSpec};
 
 use super::AllocationRunner;
 use super::board::{AllocationBoard, AllocationEnding};

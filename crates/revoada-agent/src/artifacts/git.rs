@@ -6,9 +6,7 @@
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use revoada_core::jobs::StringMap;
-use revoada_core::sorting::CollectMap as _;
-use revoada_net::task;
+use revoada_scheduler::StringMap;
 
 use super::ArtifactError;
 use super::limits::{DOWNLOAD_BYTES_MAX, ENTRIES_MAX, MEASURE_EVERY, SILENCE_MAX};
@@ -110,7 +108,7 @@ async fn environment(
     let mut env: StringMap = fixed
         .iter()
         .map(|(name, value)| ((*name).into(), (*value).into()))
-        .collect_map();
+        .collect();
     env.extend(std::env::var("PATH").map(|path| ("PATH".into(), path)));
     env.insert("GIT_CONFIG_COUNT".into(), settings.len().to_string());
     for (position, (key, value)) in settings.into_iter().enumerate() {
@@ -125,7 +123,10 @@ async fn run(command: &CommandLine, folder: &Path) -> Result<(), ArtifactError> 
         loop {
             tokio::time::sleep(MEASURE_EVERY).await;
             let folder = folder.to_owned();
-            if task::spawn_blocking(|| is_oversized(folder)).await.unwrap_or(false) {
+            if tokio::task::spawn_blocking(|| is_oversized(folder))
+                .await
+                .unwrap_or(false)
+            {
                 let gib = DOWNLOAD_BYTES_MAX >> 30;
                 return ArtifactError::refused(format!("it has more than {gib} GiB or {ENTRIES_MAX} files"));
             }

@@ -8,8 +8,8 @@ use hyper::body::{Body as _, Incoming};
 use hyper::header::{AUTHORIZATION, HOST, HeaderName, HeaderValue, LOCATION, USER_AGENT};
 use hyper::{HeaderMap, Request};
 use revoada_core::error::ErrorChain;
-use revoada_core::jobs::StringMap;
 use revoada_net::tls::ServerTrust;
+use revoada_scheduler::StringMap;
 use tokio::io::AsyncWriteExt as _;
 use tokio::time::timeout;
 

@@ -8,9 +8,8 @@ use hyper::Uri;
 use md5::Digest as _;
 use percent_encoding::percent_decode_str;
 use revoada_core::go_syntax::{parse_bool, query_escape};
-use revoada_core::jobs::StringMap;
-use revoada_core::sorting::CollectMap as _;
 use revoada_net::outbound_url::{absolute_url, escape_typed};
+use revoada_scheduler::StringMap;
 use ring::digest;
 
 use super::ArtifactError;
@@ -166,7 +165,7 @@ impl ArtifactSource {
         let (ours, theirs): (Vec<&str>, _) = query
             .split_terminator('&')
             .partition(|part| is_ours(&query_pair(part).0));
-        let mut options: StringMap = ours.into_iter().map(query_pair).collect_map();
+        let mut options: StringMap = ours.into_iter().map(query_pair).collect();
         let mut sent: Vec<String> = theirs.into_iter().map(str::to_owned).collect();
         for (name, value) in block {
             if is_ours(name) {

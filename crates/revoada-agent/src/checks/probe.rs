@@ -8,10 +8,10 @@ use http_body_util::BodyExt as _;
 use hyper::Request;
 use hyper::header::{HOST, USER_AGENT};
 use revoada_core::host_port::HostAndPort;
-use revoada_core::jobs::ServiceCheck;
-use revoada_core::jobs::limits::TASK_MESSAGE_BYTES_MAX;
 use revoada_net::outbound_url::escape_typed;
 use revoada_net::tls::ServerTrust;
+use revoada_scheduler::ServiceCheck;
+use revoada_scheduler::limits::TASK_MESSAGE_BYTES_MAX;
 
 use super::{CheckStatus, run_script};
 use crate::driver::RunningTask;

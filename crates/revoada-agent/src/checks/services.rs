@@ -3,8 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use revoada_core::jobs::{ServiceCheck, ServiceInstance, ServiceSpec};
-use revoada_core::sorting::CollectMap as _;
+use revoada_scheduler::{ServiceCheck, ServiceInstance, ServiceSpec};
 
 use super::CheckResult;
 use super::probe::CheckProbe;
@@ -47,7 +46,7 @@ pub(super) fn offered(tasks: &[Arc<TaskContext>], running: &[RunningTask]) -> Ve
         };
         // An update in place changes the services, while the environment of the start has the values of templates.
         let mut context = TaskContext::clone(task);
-        context.env = now.task.env.clone().into_iter().chain(context.env).collect_map();
+        context.env = now.task.env.clone().into_iter().chain(context.env).collect();
         for (position, spec) in task.spec.services.iter().enumerate() {
             services.push(resolve(spec, position, &context, &task.spec.name, running));
         }

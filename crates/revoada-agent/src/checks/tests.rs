@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use revoada_core::jobs::AllocatedPort;
+use revoada_scheduler::AllocatedPort;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use tokio::time::timeout;

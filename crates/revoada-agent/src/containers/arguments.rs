@@ -7,7 +7,7 @@
 use std::net::IpAddr;
 
 use revoada_core::host_port::without_brackets;
-use revoada_core::jobs::{AllocatedPort, NetworkDns};
+use revoada_scheduler::{AllocatedPort, NetworkDns};
 
 use super::engine::EngineClient;
 use super::options::ContainerOptions;

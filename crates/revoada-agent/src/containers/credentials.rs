@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use revoada_core::image_name::DOCKER_HUB;
-use revoada_core::jobs::StringMap;
+use revoada_scheduler::StringMap;
 use serde_json::{Value, json};
 
 use super::engine::EngineClient;

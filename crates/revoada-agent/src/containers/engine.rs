@@ -11,11 +11,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use revoada_core::jobs::StringMap;
-use revoada_core::sorting::CollectMap as _;
 use revoada_core::text::is_hidden;
 use revoada_net::durable_file::{self, FileReaders};
 use revoada_net::search_path::find_program;
+use revoada_scheduler::StringMap;
 use rustix::process::{Pid, Signal};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -56,7 +55,7 @@ pub(super) fn inherited_environment() -> StringMap {
     std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
         .filter(|(name, _)| is_inherited(name))
-        .collect_map()
+        .collect()
 }
 
 /// An engine that has answered.

@@ -4,7 +4,7 @@
 //! is forwarded by name from the environment of `create`, unless the engine itself would act on that name. Rejected:
 //! `--env NAME=VALUE`, which every user of the machine reads in the process list.
 
-use revoada_core::jobs::StringMap;
+use revoada_scheduler::StringMap;
 
 use super::engine::{is_inherited, is_listed};
 

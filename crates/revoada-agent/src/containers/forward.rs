@@ -11,8 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt as _;
-use revoada_core::jobs::WorkId;
 use revoada_net::byte_stream::ByteStream;
+use revoada_scheduler::WorkId;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;

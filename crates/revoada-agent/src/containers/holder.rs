@@ -17,7 +17,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
-use revoada_core::sorting::CollectMap as _;
 use revoada_net::route_table;
 use revoada_net::socket_table::listening_sockets;
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags};
@@ -289,7 +288,7 @@ fn listening_ports() -> BTreeMap<u16, IpAddr> {
     addresses
         .filter(is_reachable)
         .map(|address| (address.port(), address.ip()))
-        .collect_map()
+        .collect()
 }
 
 /// Returns false for the loopback addresses, except those that stand for the group's own name.

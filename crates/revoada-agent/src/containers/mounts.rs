@@ -10,7 +10,7 @@ use std::io;
 use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::path::{Component, Path, PathBuf};
 
-use revoada_core::jobs::{TaskSpec, is_volume_name};
+use revoada_scheduler::{TaskSpec, is_volume_name};
 use rustix::fs::{FileType, Mode, OFlags};
 use rustix::mount::UnmountFlags;
 

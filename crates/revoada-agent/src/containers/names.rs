@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
-use revoada_core::jobs::{JobSpec, META_ALIASES, NodeAssignment, PeerAllocation, WorkId};
+use revoada_scheduler::{JobSpec, META_ALIASES, NodeAssignment, PeerAllocation, WorkId};
 
 use super::arguments::is_host_name;
 use super::holder::PORTS_MAX;

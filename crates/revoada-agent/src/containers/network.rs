@@ -12,8 +12,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use revoada_core::jobs::{AllocatedPort, META_GROUP_NAMES};
 use revoada_net::backoff::Backoff;
+use revoada_scheduler::{AllocatedPort, META_GROUP_NAMES};
 use tokio::sync::watch;
 
 use super::arguments::{self, EngineFlags, HOST_GATEWAY};

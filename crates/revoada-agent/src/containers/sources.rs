@@ -12,7 +12,6 @@ use revoada_core::declaration::UpstreamRegistry;
 use revoada_core::host_port::HostAndPort;
 use revoada_core::image_name::is_loopback_host;
 use revoada_net::socket_table::{ListeningSocket, listening_sockets};
-use revoada_net::task;
 use tokio::net::TcpStream;
 
 use super::images::ImageName;
@@ -111,7 +110,7 @@ impl LoopbackRegistry {
             }
             let (port, user) = (self.port, rustix::process::geteuid().as_raw());
             let check = move || is_held_by(&listening_sockets(), port, user);
-            task::spawn_blocking(check).await.ok()
+            tokio::task::spawn_blocking(check).await.ok()
         };
         let is_ours = tokio::time::timeout(PROBE_TIME, Box::pin(asking)).await;
         matches!(is_ours, Ok(Some(true)))

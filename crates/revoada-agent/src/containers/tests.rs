@@ -6,7 +6,7 @@ mod real;
 use std::net::Ipv4Addr;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 
-use revoada_core::jobs::{
+use revoada_scheduler::{
     Allocation, ClientStatus, HostVolume, JobDocument, JobVersion, META_GROUP_NAMES, NamespacedName, PeerAllocation,
 };
 use serde_json::{Value, json};
@@ -142,7 +142,7 @@ impl TestMachine {
             folder: self.home.path().join(id.short()),
             runtime: self.home.path().join(format!("runtime-{}", id.short())),
         });
-        let context = |spec: &revoada_core::jobs::TaskSpec| {
+        let context = |spec: &revoada_scheduler::TaskSpec| {
             let mut task = TaskContext {
                 of: Arc::clone(&of),
                 spec: spec.clone(),

@@ -12,7 +12,6 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use futures::stream::{BoxStream, SplitSink, SplitStream};
 use futures::{SinkExt as _, StreamExt as _};
-use revoada_net::task;
 use rustix::pty::{self, OpenptFlags};
 use rustix::termios::{Winsize, tcsetwinsize};
 use serde_json::{Value, json};
@@ -73,7 +72,7 @@ pub(super) fn answer(
         stream,
         outgoing: answer,
     } = stream_of(body);
-    task::spawn(serve(stream, request));
+    tokio::spawn(serve(stream, request));
     Ok(answer.into_response())
 }
 

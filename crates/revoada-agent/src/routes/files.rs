@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use axum::body::Body;
 use hyper::StatusCode;
-use revoada_core::jobs::TaskPhase;
 use revoada_core::timestamp::Timestamp;
+use revoada_scheduler::TaskPhase;
 use rustix::fs::{FileType, Stat};
 use serde_json::{Value, json};
 

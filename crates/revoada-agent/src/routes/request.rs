@@ -7,7 +7,6 @@ use hyper::header::{CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
 use revoada_core::error::ErrorChain;
 use revoada_core::go_syntax::parse_bool;
 use revoada_net::http_body::read_within;
-use revoada_net::task;
 use serde_json::Value;
 
 use super::limits::{BODY_BYTES_MAX, REQUEST_TIME_MAX};
@@ -78,7 +77,7 @@ pub(super) async fn json_body(body: Body) -> Result<Value, ClientRefusal> {
 pub(super) async fn on_disk<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, ClientRefusal> + Send + 'static,
 ) -> Result<T, ClientRefusal> {
-    let done = task::spawn_blocking(work).await;
+    let done = tokio::task::spawn_blocking(work).await;
     done.map_err(|error| ClientRefusal::failed(error.to_string()))?
 }
 

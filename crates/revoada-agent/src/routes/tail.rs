@@ -13,8 +13,6 @@ use axum::body::Body;
 use base64::Engine as _;
 use bytes::Bytes;
 use hyper::StatusCode;
-use revoada_core::sorting::SharedSort as _;
-use revoada_net::task;
 use rustix::fs::FileType;
 use serde_json::json;
 use tokio::time::Instant;
@@ -159,7 +157,7 @@ impl FileTail {
                 size: stat.st_size.unsigned_abs(),
             }));
         }
-        logs.order_by_key(|log| log.number);
+        logs.sort_by_key(|log| log.number);
         Ok(logs)
     }
 
@@ -223,7 +221,7 @@ impl FileTail {
             // Asked before the read, which then has the last words of a task that has ended.
             let goes_on = delivery.goes_on.as_ref().is_some_and(|goes_on| goes_on());
             let step;
-            (step, self) = task::spawn_blocking(move || (self.step(), self)).await?;
+            (step, self) = tokio::task::spawn_blocking(move || (self.step(), self)).await?;
             let frame = match step? {
                 TailStep::Data(data) if delivery.is_plain => return Ok(Some((data.into(), self))),
                 TailStep::Data(data) => {

@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use futures::{SinkExt as _, StreamExt as _};
 use parking_lot::Mutex;
 use revoada_core::go_syntax::query_escape;
-use revoada_core::jobs::TaskPhase;
+use revoada_scheduler::TaskPhase;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 use tokio::time::timeout;
 use tokio_tungstenite::WebSocketStream;

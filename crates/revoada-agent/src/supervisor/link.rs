@@ -57,7 +57,7 @@ impl HelperLink {
             io::Result::Ok((stream, helper.stdin(OwnedFd::from(listener)).spawn()?))
         });
         let (stream, mut child) = stream.await?;
-        task::spawn(async move { child.wait().await });
+        tokio::spawn(async move { child.wait().await });
         Ok(Self::new(tokio::net::UnixStream::from_std(stream)?))
     }
 

@@ -22,10 +22,10 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use revoada_core::jobs::limits::{TASK_MESSAGE_BYTES_MAX, TASKS_OUTLIVE_NODE};
 use revoada_core::timestamp::milliseconds;
 use revoada_net::backoff::Backoff;
 use revoada_net::listener::accept_waiting;
+use revoada_scheduler::limits::{TASK_MESSAGE_BYTES_MAX, TASKS_OUTLIVE_NODE};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::process::{self, Pid, Signal, WaitOptions, WaitStatus};
 use rustix::time::{self, Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec};

@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use revoada_core::fencing::{BootTime, FenceTiming};
-use revoada_core::jobs::StringMap;
 use revoada_core::timestamp::milliseconds;
+use revoada_scheduler::StringMap;
 use serde::{Deserialize, Serialize};
 
 use crate::cgroups;

@@ -3,7 +3,7 @@
 //! `start --attach` has both the container's output and the engine's errors on its streams. A refusal is short, is all the
 //! output, and has the engine's prefix. Rejected: `inspect` after the exit, because podman 4.3 keeps no reason there.
 
-use revoada_core::jobs::limits::TASK_MESSAGE_BYTES_MAX;
+use revoada_scheduler::limits::TASK_MESSAGE_BYTES_MAX;
 
 /// The longest output that may be a refusal, with the engine's warnings before it.
 const REFUSAL_BYTES_MAX: usize = 8 << 10;

@@ -2,7 +2,7 @@
 //!
 //! A line is `[export] KEY=VALUE`. A value mixes bare text, `'literal text'` and `"JSON strings"`; a bare `#` begins a comment.
 
-use revoada_core::jobs::StringMap;
+use revoada_scheduler::StringMap;
 
 /// Reads the variables. An error names the line and never shows it, since it may hold a secret.
 pub(super) fn parse(text: &str) -> Result<StringMap, String> {

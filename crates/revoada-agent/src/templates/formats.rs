@@ -1,6 +1,5 @@
 //! Values as text: Go's `print` and `printf`, quoted strings, JSON and YAML.
 
-use revoada_core::sorting::CollectMap as _;
 use serde_json::Value;
 
 use super::limits::WIDTH_MAX;
@@ -199,12 +198,7 @@ fn from_json(value: Value) -> GoValue {
         Value::Number(number) => number.as_f64().map_or(GoValue::Nil, GoValue::Float),
         Value::String(text) => text.into(),
         Value::Array(items) => GoValue::List(items.into_iter().map(from_json).collect()),
-        Value::Object(fields) => GoValue::map(
-            fields
-                .into_iter()
-                .map(|(key, item)| (key, from_json(item)))
-                .collect_map(),
-        ),
+        Value::Object(fields) => GoValue::map(fields.into_iter().map(|(key, item)| (key, from_json(item))).collect()),
     }
 }
 

@@ -10,7 +10,6 @@ use base64::engine::general_purpose::{GeneralPurpose, STANDARD, URL_SAFE};
 use md5::Digest as _;
 use regex_lite::{Regex, RegexBuilder};
 use revoada_core::go_syntax::{parse_bool, query_escape};
-use revoada_core::sorting::CollectMap as _;
 use ring::{digest, hmac};
 
 use super::formats;
@@ -207,7 +206,7 @@ static FUNCTIONS: &[TemplateFunction] = &[
     variadic("sprig_list", 0, |a| Ok(List(a.into()))),
     variadic("sprig_dict", 0, |a| {
         let entry = |pair: &[GoValue]| (pair[0].to_string(), pair.get(1).cloned().unwrap_or_else(|| "".into()));
-        Ok(GoValue::map(a.chunks(2).map(entry).collect_map()))
+        Ok(GoValue::map(a.chunks(2).map(entry).collect()))
     }),
     pure("sprig_append", 2, |a| {
         Ok(List([a[0].items()?, &a[1..]].concat().into()))
@@ -374,7 +373,7 @@ fn split(separator: &str, text: &str) -> Evaluated {
 fn split_to_map(outer: &str, inner: &str, text: &str) -> Evaluated {
     let pairs = text.trim().split(outer).filter_map(|pair| pair.split_once(inner));
     Ok(GoValue::map(
-        pairs.map(|(key, item)| (key.into(), item.into())).collect_map(),
+        pairs.map(|(key, item)| (key.into(), item.into())).collect(),
     ))
 }
 
@@ -485,7 +484,7 @@ fn by_tag(services: &[GoValue]) -> Evaluated {
         groups
             .into_iter()
             .map(|(tag, group)| (tag, GoValue::list(group)))
-            .collect_map(),
+            .collect(),
     ))
 }
 

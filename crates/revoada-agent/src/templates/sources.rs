@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use revoada_core::jobs::{JobVariable, NamespaceService, NodeAssignment};
 use revoada_core::timestamp::Timestamp;
+use revoada_scheduler::{JobVariable, NamespaceService, NodeAssignment};
 
 use super::limits::RENDER_TIME_MAX;
 use super::time_layout::format_utc;

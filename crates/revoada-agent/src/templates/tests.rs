@@ -3,7 +3,7 @@
 use std::os::unix::fs::symlink;
 use std::sync::Arc;
 
-use revoada_core::jobs::{JobVariable, NamespaceService, NamespacedName, ServiceInstance, WorkId};
+use revoada_scheduler::{JobVariable, NamespaceService, NamespacedName, ServiceInstance, WorkId};
 use serde_json::{Value, json};
 
 use super::*;

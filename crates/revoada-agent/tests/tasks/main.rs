@@ -15,8 +15,8 @@ use std::time::{Duration, Instant};
 
 use bench::{AgentBench, DEADLINE, MS, eventually, is_alive, kinds, says, send, task};
 use futures::future::LocalBoxFuture;
-use revoada_core::jobs::ClientStatus::{Complete, Failed, Lost, Pending, Running};
-use revoada_core::jobs::{AllocatedPort, DesiredStatus, JobVariable, NamespacedName, PeerAllocation, WorkId};
+use revoada_scheduler::ClientStatus::{Complete, Failed, Lost, Pending, Running};
+use revoada_scheduler::{AllocatedPort, DesiredStatus, JobVariable, NamespacedName, PeerAllocation, WorkId};
 use rustix::process::Signal;
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};

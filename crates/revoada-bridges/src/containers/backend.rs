@@ -118,7 +118,7 @@ impl SupervisedSystemdBackend {
                 mirror,
             ));
             show_what_was_applied(&shared).map_err(OpenSupervisedSystemdError::Shown)?;
-            let following = task::spawn(follow(Arc::clone(&shared), config.bus)).abort_handle();
+            let following = tokio::spawn(follow(Arc::clone(&shared), config.bus)).abort_handle();
             let mirror = Arc::clone(&shared.mirror);
             let peer = ContainersPeer {
                 shared,

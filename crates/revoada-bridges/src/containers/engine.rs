@@ -9,7 +9,6 @@ use std::process::{Output, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-use revoada_core::sorting::CollectMap as _;
 use serde::Deserialize;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
@@ -231,7 +230,7 @@ impl ContainerEngine {
                 verb: "container inspect".to_owned(),
                 source,
             })?;
-        Ok(inspected.into_iter().map(InspectedContainer::found).collect_map())
+        Ok(inspected.into_iter().map(InspectedContainer::found).collect())
     }
 
     /// Lists the names of all Pods with containers of this backend, running or not.

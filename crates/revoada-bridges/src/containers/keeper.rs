@@ -12,7 +12,6 @@ use std::sync::atomic::Ordering;
 use parking_lot::Mutex;
 use revoada_core::error::ErrorChain;
 use revoada_core::resource::{Resource, ResourceRef};
-use revoada_core::sorting::CollectMap as _;
 use revoada_net::backoff::Backoff;
 use revoada_net::task;
 use revoada_store::{ObservedResource, StoreError};
@@ -277,8 +276,8 @@ impl PodKeeper {
         let status = self.status(&sight.units, &found, &said, None);
         let names = || self.plan.units.iter().map(|unit| unit.name.clone());
         self.known = LastObservation {
-            states: names().zip(sight.units.iter().cloned()).collect_map(),
-            said: names().zip(said).collect_map(),
+            states: names().zip(sight.units.iter().cloned()).collect(),
+            said: names().zip(said).collect(),
             found,
         };
         self.sight = Some(ObservedUnits {
@@ -387,7 +386,7 @@ impl PodKeeper {
                 answers: Arc::clone(&answers),
                 kept: Arc::clone(&self.kept),
             };
-            let task = task::spawn(ask_and_end(prober, running.id.clone(), self.plan.restart_policy));
+            let task = tokio::spawn(ask_and_end(prober, running.id.clone(), self.plan.restart_policy));
             let asked = ProbeTask {
                 id: running.id.clone(),
                 checks: unit.checks.clone(),

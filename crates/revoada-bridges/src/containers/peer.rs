@@ -10,7 +10,6 @@ use async_trait::async_trait;
 use revoada_core::error::ErrorChain;
 use revoada_core::limits::VALUE_BYTES_MAX;
 use revoada_core::resource::{Resource, ResourceRef, stored};
-use revoada_net::task;
 use revoada_store::{
     ApplyAction, ApplyResult, Capabilities, Capability, HealthCheck, KeyspaceBackend, MirrorKeyspace, NotFound,
     ObservedResource, ReadOptions, RevisionConflict, StoreBackend as _, StoreError, StoredResource,
@@ -109,7 +108,7 @@ impl ContainersPeer {
 async fn whole<T: Send + 'static>(
     work: impl Future<Output = Result<T, StoreError>> + Send + 'static,
 ) -> Result<T, StoreError> {
-    match task::spawn(work).await {
+    match tokio::spawn(work).await {
         Ok(done) => done,
         Err(error) => match error.try_into_panic() {
             Ok(panic) => std::panic::resume_unwind(panic),

@@ -9,7 +9,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use revoada_core::resource::{Resource, ResourceRef};
-use revoada_core::sorting::CollectMap as _;
 use revoada_net::task;
 use serde_json::{Value, json};
 
@@ -88,7 +87,7 @@ fn write_made(shared: &PodBackendState, pod: &ResourceRef, plan: &PodPlan) -> Re
         .units
         .iter()
         .map(|unit| (unit.name.clone(), unit.digest.clone()))
-        .collect_map();
+        .collect();
     files::write(&PlannedFile {
         path: own_folder(shared, pod).join("made"),
         mode: 0o600,

@@ -8,7 +8,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use revoada_core::resource::ResourceRef;
-use revoada_net::task;
 use revoada_store::{MirrorKeyspace, ObservedResource, StoreError};
 use tokio::sync::{Notify, watch};
 use tokio_util::task::AbortOnDropHandle;
@@ -136,7 +135,7 @@ impl PodBackendState {
         let keeper = PodKeeper::new(Arc::clone(self), pod.clone(), Arc::clone(&kept));
         let handle = KeeperTask {
             kept: Arc::clone(&kept),
-            _task: AbortOnDropHandle::new(task::spawn(keeper.run())),
+            _task: AbortOnDropHandle::new(tokio::spawn(keeper.run())),
         };
         keepers.all.insert(name, handle);
         kept

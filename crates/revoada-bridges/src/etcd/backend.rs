@@ -2,7 +2,6 @@
 
 use futures::future::BoxFuture;
 use revoada_core::timestamp::milliseconds;
-use revoada_net::task;
 use revoada_net::tls::{CertificateFiles, ClientTls, ServerTrust, TlsError, TlsRules};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -159,7 +158,7 @@ impl EtcdBackend {
                 unreadable: Mutex::default(),
                 voters: AtomicUsize::new(config.endpoints.len()),
             });
-            let following = task::spawn(EtcdFollower::of(Arc::clone(&followed)).run()).abort_handle();
+            let following = tokio::spawn(EtcdFollower::of(Arc::clone(&followed)).run()).abort_handle();
             let backend = Self::new(EtcdPeer { followed, following }, mirror);
             let patience = match (config.patient, answers) {
                 (false, _) => config.patience,

@@ -15,7 +15,6 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use revoada_core::error::ErrorKind;
-use revoada_core::sorting::CollectMap as _;
 use revoada_etcd_api::mvccpb::KeyValue;
 
 use super::client::{EtcdCallError, EtcdClient, KeyChange, KeyCondition, LeaseTime};
@@ -193,7 +192,7 @@ impl EtcdCopy {
     /// Sets the unexpired leases of the source. A key is copied with its lease, or not at all if that has expired: so
     /// read the leases after choosing the revision of a pass, not before.
     pub fn set_leases(&mut self, leases: &[LeaseTime]) {
-        self.leases = leases.iter().map(|lease| (lease.id, *lease)).collect_map();
+        self.leases = leases.iter().map(|lease| (lease.id, *lease)).collect();
     }
 
     /// Grants or renews the leases in the destination whose TTL is at most `granted_s_max` seconds: before keys are

@@ -7,7 +7,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use revoada_net::task;
 use revoada_net::tls::TlsError;
 use revoada_store::MirrorKeyspace;
 use tokio::time::{Instant, timeout};
@@ -192,7 +191,7 @@ impl KubeApiServerBackend {
                 }
             };
             let given = config.clone();
-            let access = task::spawn_blocking(move || access(&given)).await;
+            let access = tokio::task::spawn_blocking(move || access(&given)).await;
             let access = access.map_err(|error| OpenKubeError::Credentials(error.to_string()))??;
             let speaker = speaker(&config, &access).await?;
             let began = Instant::now();
@@ -236,7 +235,7 @@ async fn speaker(config: &KubeConfig, access: &KubeAccess) -> Result<Authenticat
         false => config.patience,
     };
     let given = access.clone();
-    let client = match timeout(patience, task::spawn_blocking(move || given.client())).await {
+    let client = match timeout(patience, tokio::task::spawn_blocking(move || given.client())).await {
         Ok(Ok(Ok(client))) => Ok(client),
         Ok(Ok(Err(error))) if config.patient && is_plugins(&error) => Err(unspoken(&error)),
         Ok(Ok(Err(error))) => return Err(refused(&error)),

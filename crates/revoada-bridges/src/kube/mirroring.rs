@@ -16,7 +16,6 @@ use kube::client::APIGroupDiscoveryList;
 use parking_lot::{Mutex, RwLock};
 use revoada_core::resource::{KindSelector, ResourceRef};
 use revoada_net::backoff::jittered;
-use revoada_net::task;
 use revoada_store::{KindFilter, MirrorKeyspace, StoreError};
 use serde::Deserialize;
 use tokio::sync::watch;
@@ -129,7 +128,7 @@ impl KubeMirror {
     /// Runs a task until the backend is dropped.
     pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let ended = self.ended.clone();
-        task::spawn(async move { ended.run_until_cancelled(task).await });
+        tokio::spawn(async move { ended.run_until_cancelled(task).await });
     }
 
     /// Probes the server; reads its version and kinds after a failure, and the first time.

@@ -15,7 +15,6 @@ use hyper::{Response, StatusCode};
 use kube::client::{AuthError, Body, Client};
 use parking_lot::RwLock;
 use revoada_core::error::{ErrorChain, causes};
-use revoada_net::task;
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -184,7 +183,7 @@ impl KubeServer {
         }
         *asked = Instant::now();
         let (config, speaker) = (self.config.clone(), Arc::clone(&self.speaker));
-        let renewed = task::spawn_blocking(move || {
+        let renewed = tokio::task::spawn_blocking(move || {
             // Held by the blocking task, so that a plugin that hangs is not started a second time.
             let _asked = asked;
             let client = access(&config).and_then(|access| access.client().map_err(|error| refused(&error)));

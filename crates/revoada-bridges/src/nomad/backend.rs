@@ -2,7 +2,6 @@
 
 use futures::future::BoxFuture;
 use revoada_core::timestamp::milliseconds;
-use revoada_net::task;
 use revoada_net::tls::TlsError;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -138,7 +137,7 @@ impl NomadHttpBackend {
                 Arc::clone(&mirror),
             ));
             let follower = Arc::clone(&followed);
-            let following = task::spawn(async move { follower.run().await }).abort_handle();
+            let following = tokio::spawn(async move { follower.run().await }).abort_handle();
             let peer = NomadPeer {
                 followed,
                 following,

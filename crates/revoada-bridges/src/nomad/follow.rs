@@ -24,7 +24,6 @@ use parking_lot::Mutex;
 use revoada_core::error::ErrorChain;
 use revoada_core::keyspace::{EntryNumbers, Revision};
 use revoada_core::resource::{Resource, ResourceRef, key, stored};
-use revoada_core::sorting::{CollectMap as _, SharedSort as _};
 use revoada_net::backoff::Backoff;
 use revoada_store::{Keyspace, MirrorKeyspace, NumberedResource, ObservedResource};
 use serde_json::Value;
@@ -151,7 +150,7 @@ impl FollowedNomad {
             if index == 0 {
                 takes = asked.elapsed();
             }
-            let listed: BTreeMap<ResourceRef, JobListStub> = stubs.into_iter().filter_map(reference).collect_map();
+            let listed: BTreeMap<ResourceRef, JobListStub> = stubs.into_iter().filter_map(reference).collect();
             if now < newest || self.is_older(now, &listed) {
                 tracing::warn!(
                     from = newest,
@@ -228,7 +227,7 @@ impl FollowedNomad {
         let reads: Vec<_> = reads.buffer_unordered(HTTP_CONNECTIONS_MAX).try_collect().await?;
         let mut reads: Vec<_> = reads.into_iter().flatten().collect();
         // In the order of the changes, so that each gets its own revision.
-        reads.order_by_key(|(_, (index, read))| read.as_ref().map_or(*index, |read| read.numbers.modified));
+        reads.sort_by_key(|(_, (index, read))| read.as_ref().map_or(*index, |read| read.numbers.modified));
         {
             let mut known = self.known.lock();
             if !known.begun {
@@ -266,7 +265,7 @@ impl FollowedNomad {
         let reads = reads
             .into_iter()
             .filter_map(|(reference, (_, read))| Some((reference, read?)));
-        let mut jobs: BTreeMap<ResourceRef, ReadJob> = reads.collect_map();
+        let mut jobs: BTreeMap<ResourceRef, ReadJob> = reads.collect();
         for (reference, seen) in &known.jobs {
             if jobs.get(reference).map_or(index, |read| read.numbers.modified) >= seen.index {
                 continue;

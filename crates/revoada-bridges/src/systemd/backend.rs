@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use revoada_core::keyspace::Revision;
-use revoada_net::task::SpawnBoxed;
 use revoada_store::MirrorKeyspace;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -113,13 +112,13 @@ impl SystemdDbusBackend {
                 book: Arc::clone(&book),
                 turns: Arc::clone(&turns),
             };
-            tasks.spawn_boxed(follower.run());
+            tasks.spawn(follower.run());
             let writing = UnitWriter {
                 shared: Arc::clone(&shared),
                 book: Arc::clone(&book),
                 turns: Arc::clone(&turns),
             };
-            tasks.spawn_boxed(writing.run(requests));
+            tasks.spawn(writing.run(requests));
             let mut link = shared.link.subscribe();
             let peer = SystemdPeer {
                 shared,

@@ -12,7 +12,6 @@ use std::sync::Arc;
 use futures::StreamExt as _;
 use revoada_core::error::ErrorChain;
 use revoada_net::backoff::Backoff;
-use revoada_net::task::{self, SpawnBoxed};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 
@@ -78,7 +77,7 @@ impl SystemdFollower {
                         Arc::clone(book),
                         Arc::clone(turns),
                     );
-                    starting.spawn_boxed(due);
+                    starting.spawn(due);
                     self.follow(&connected, signals).await
                 }
                 Err(broken) => broken,
@@ -295,7 +294,7 @@ async fn files_of(folder: &UnitFolder) -> Result<Vec<DesiredUnit>, UnitFileError
             .collect())
     };
     let ended = |error| Err(disk("read", &path, io::Error::other(error)));
-    task::spawn_blocking(read).await.unwrap_or_else(ended)
+    tokio::task::spawn_blocking(read).await.unwrap_or_else(ended)
 }
 
 /// Returns all properties of these units, in the same order.

@@ -10,7 +10,6 @@ use std::sync::Arc;
 
 use revoada_core::keyspace::Revision;
 use revoada_core::resource::ResourceRef;
-use revoada_net::task;
 use revoada_store::{AlreadyExists, Denied, RevisionConflict, StoreError};
 use rustix::fs::FlockOperation;
 use rustix::io::Errno;
@@ -146,5 +145,5 @@ pub(super) async fn look_at(folder: &UnitFolder, files: Vec<String>) -> Vec<Resu
     let folder = folder.clone();
     let looking = move || files.iter().map(|file| folder.look(file)).collect();
     // The task fails only if the runtime shuts down, and then nobody uses the result.
-    task::spawn_blocking(looking).await.unwrap_or_default()
+    tokio::task::spawn_blocking(looking).await.unwrap_or_default()
 }

@@ -8,7 +8,6 @@
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 
-use revoada_net::task::SpawnBoxed;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::{Semaphore, broadcast};
@@ -200,7 +199,7 @@ impl SystemdClient {
             signals: signals.clone(),
         };
         let mut listening = JoinSet::new();
-        listening.spawn_boxed(listener.run());
+        listening.spawn(listener.run());
         let manager = Self(Arc::new(SharedConnection {
             connection,
             calls: Semaphore::new(SYSTEMD_CALLS_MAX),

@@ -6,7 +6,6 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 
-use revoada_core::sorting::SharedSort as _;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
 /// Exclusive access to one resource.
@@ -40,12 +39,12 @@ impl ResourceLocks {
     pub(super) async fn take_all(&self, ids: &[String]) -> Vec<ResourceLock> {
         // All callers lock in the same order, which prevents deadlocks.
         let mut order: Vec<usize> = (0..ids.len()).collect();
-        order.order_by_key(|index| &ids[*index]);
+        order.sort_by_key(|index| &ids[*index]);
         let mut turns = Vec::with_capacity(ids.len());
         for index in order {
             turns.push((index, self.take(&ids[index]).await));
         }
-        turns.order_by_key(|(index, _)| *index);
+        turns.sort_by_key(|(index, _)| *index);
         turns.into_iter().map(|(_, turn)| turn).collect()
     }
 }

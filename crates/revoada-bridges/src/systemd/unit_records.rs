@@ -12,7 +12,6 @@ use parking_lot::Mutex;
 use revoada_core::error::ErrorChain;
 use revoada_core::keyspace::Revision;
 use revoada_core::resource::{Resource, ResourceFormat, ResourceRef, key};
-use revoada_core::sorting::CollectMap as _;
 use revoada_store::{Keyspace as _, KeyspaceError, MirrorKeyspace, ObservedResource, StoreError};
 use serde_json::{Value, json};
 use zbus::message::Sequence;
@@ -146,8 +145,7 @@ impl UnitRecords {
     /// Takes over the present set of this bridge's unit files; it includes everything that was applied meanwhile.
     pub(super) fn found_files(&self, files: Vec<DesiredUnit>) {
         let mut known = self.known.lock();
-        let files: BTreeMap<String, DesiredUnit> =
-            files.into_iter().map(|wanted| (id_of(&wanted), wanted)).collect_map();
+        let files: BTreeMap<String, DesiredUnit> = files.into_iter().map(|wanted| (id_of(&wanted), wanted)).collect();
         let gone: Vec<String> = known
             .iter()
             .filter(|(id, one)| one.wanted.is_some() && !files.contains_key(*id))

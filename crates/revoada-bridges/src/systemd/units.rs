@@ -11,7 +11,6 @@ use std::io::ErrorKind::{PermissionDenied, QuotaExceeded, ReadOnlyFilesystem, St
 use std::path::{Path, PathBuf};
 
 use revoada_core::error::ErrorChain;
-use revoada_core::sorting::SharedSort as _;
 use revoada_store::{Denied, StoreError};
 
 use super::edits::UnitFileEdit;
@@ -154,7 +153,7 @@ impl UnitFolder {
     pub fn ours(&self) -> Result<Vec<UnitFile>, UnitFileError> {
         let mut ours = Vec::new();
         self.collect("", &mut ours)?;
-        ours.order_by(|a: &UnitFile, b| a.name.cmp(&b.name));
+        ours.sort_by(|a: &UnitFile, b| a.name.cmp(&b.name));
         Ok(ours)
     }
 

@@ -10,7 +10,6 @@ use std::sync::Arc;
 use futures::StreamExt as _;
 use revoada_core::error::ErrorChain;
 use revoada_core::keyspace::Revision;
-use revoada_net::task::{self, SpawnBoxed};
 use revoada_store::StoreError;
 use tokio::sync::{OwnedMutexGuard, mpsc, oneshot};
 use tokio::task::JoinSet;
@@ -155,7 +154,7 @@ impl UnitWriter {
             while waiting.try_join_next().is_some() {}
             if let Some(manager) = manager.filter(|_| !later.is_empty()) {
                 let (book, turns) = (Arc::clone(&self.book), Arc::clone(&self.turns));
-                waiting.spawn_boxed(have_done(manager, book, turns, later));
+                waiting.spawn(have_done(manager, book, turns, later));
             }
         }
     }
@@ -349,7 +348,7 @@ impl UnitWriteGroup<'_> {
         let edits = self.chosen(|step| Some(step.edit()));
         let folder = self.connected.folder.clone();
         let (indices, edits): (Vec<usize>, Vec<UnitFileEdit>) = edits.into_iter().unzip();
-        let Ok(written) = task::spawn_blocking(move || folder.edit(&edits)).await else {
+        let Ok(written) = tokio::task::spawn_blocking(move || folder.edit(&edits)).await else {
             // The tokio runtime shuts down.
             for index in indices {
                 self.fail(
@@ -563,7 +562,7 @@ impl UnitWriteGroup<'_> {
         let has_undone = !undone.is_empty();
         if has_undone {
             let folder = self.connected.folder.clone();
-            let restored = task::spawn_blocking(move || folder.edit(&undone)).await;
+            let restored = tokio::task::spawn_blocking(move || folder.edit(&undone)).await;
             for error in restored.unwrap_or_default().into_iter().filter_map(Result::err) {
                 tracing::error!(
                     error = %ErrorChain(&error),

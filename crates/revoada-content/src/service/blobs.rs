@@ -11,7 +11,6 @@ use futures::future::BoxFuture;
 use revoada_attest::NodeId;
 use revoada_core::error::ErrorKind;
 use revoada_core::keyspace::{KeyRange, RangeQuery};
-use revoada_core::sorting::SharedSort as _;
 
 use super::limits::{CHANGE_ATTEMPTS_MAX, COPIES, COPY_ATTEMPTS_MAX};
 use super::placement::next_holder;
@@ -84,7 +83,7 @@ impl ContentService {
             return Ok(true);
         }
         let mut holders = self.holders(blob.address).await?;
-        holders.order_by_key(|node| !self.peers().is_alive(node));
+        holders.sort_by_key(|node| !self.peers().is_alive(node));
         for node in holders {
             if self.held_by(node, &[blob.address]).await == Some(vec![true]) {
                 return Ok(true);

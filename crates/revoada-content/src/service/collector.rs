@@ -12,7 +12,6 @@ use std::time::Duration;
 use revoada_core::error::ErrorKind;
 use revoada_core::keyspace::{KeyRange, KeyspaceView, RangeQuery, Revision};
 use revoada_core::timestamp::milliseconds;
-use revoada_net::task;
 use revoada_store::Consistency;
 use tokio::time::Instant;
 
@@ -83,7 +82,7 @@ impl GarbageCollector {
             false => self.needed_images(service).await,
         };
         let (retention_ms, began) = (service.retention_ms(), Instant::now());
-        let collection = task::spawn_blocking(move || {
+        let collection = tokio::task::spawn_blocking(move || {
             let graph = RecordGraph::read(&view, needed.as_deref())?;
             Ok(PlannedCollection {
                 plan: plan_collection(&graph.records, now_ms, retention_ms),

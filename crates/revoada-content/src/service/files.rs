@@ -8,7 +8,6 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use revoada_core::error::ErrorKind;
 use revoada_core::keyspace::{KeyRange, TxnOp};
-use revoada_core::sorting::SharedSort as _;
 use serde::Deserialize;
 
 use super::blobs::no_blob;
@@ -167,7 +166,7 @@ async fn matching_files(
         let page = reader.range(page_of(keys::names(text), after, RECORDS_PAGE)).await?;
         after = page.get(RECORDS_PAGE - 1).map(|entry| entry.key.clone());
         entries.extend(page);
-        entries.order_by_key(|entry| std::cmp::Reverse(entry.version.mod_revision));
+        entries.sort_by_key(|entry| std::cmp::Reverse(entry.version.mod_revision));
         entries.truncate(if shared == SharedName::Latest { 1 } else { 3 });
         if after.is_none() {
             break;

@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use revoada_attest::NodeId;
-use revoada_core::sorting::CollectMap as _;
 
 use super::ContentService;
 use super::record::BlobRecord;
@@ -63,8 +62,7 @@ impl ContentService {
     pub(super) async fn ask_nodes(&self, records: &[BlobRecord], nodes: &BTreeSet<NodeId>) -> HolderAnswers {
         let addresses: Vec<_> = records.iter().map(|record| record.blob.address).collect();
         let nodes = nodes.iter().filter(|_| !addresses.is_empty());
-        self.ask(nodes.map(|node| (*node, addresses.clone())).collect_map())
-            .await
+        self.ask(nodes.map(|node| (*node, addresses.clone())).collect()).await
     }
 
     async fn ask(&self, asked: BTreeMap<NodeId, Vec<ContentAddress>>) -> HolderAnswers {

@@ -9,7 +9,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use revoada_attest::NodeId;
 use revoada_core::error::ErrorKind;
-use revoada_net::task;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -66,7 +65,8 @@ pub(super) async fn find(service: &ContentService) -> Result<ContentLosses, Cont
         return Ok(ContentLosses::default());
     }
     let view = service.0.settings.keyspace.view_at_hand();
-    let found = task::spawn_blocking(move || RecordGraph::read(&view, None).map(|graph| graph.losses(&lost))).await;
+    let found =
+        tokio::task::spawn_blocking(move || RecordGraph::read(&view, None).map(|graph| graph.losses(&lost))).await;
     found.map_err(|error| ContentError::new(ErrorKind::Unavailable, error.to_string()))?
 }
 

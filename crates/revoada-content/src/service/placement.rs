@@ -7,7 +7,6 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use revoada_attest::NodeId;
-use revoada_core::sorting::CollectMap as _;
 
 use crate::{ContentAddress, ContentPeers};
 
@@ -46,7 +45,7 @@ impl LivingZones {
     pub fn of(peers: &dyn ContentPeers) -> Self {
         let members = peers.members().into_iter();
         let staying = members.filter(|node| peers.is_alive(node) && !peers.is_leaving(node));
-        let mut of_nodes: BTreeMap<_, _> = staying.map(|node| (node, peers.zone(&node))).collect_map();
+        let mut of_nodes: BTreeMap<_, _> = staying.map(|node| (node, peers.zone(&node))).collect();
         of_nodes.retain(|_, zone| !zone.is_empty());
         let are_several = of_nodes.values().collect::<BTreeSet<_>>().len() > 1;
         Self { of_nodes, are_several }

@@ -12,7 +12,6 @@ use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use revoada_attest::NodeId;
 use revoada_core::error::ErrorKind;
-use revoada_core::sorting::CollectMap as _;
 use revoada_net::backoff::Backoff;
 use tokio::time::Instant;
 
@@ -93,7 +92,7 @@ impl CopyRepair {
         let mut present: BTreeSet<NodeId> = peers.members().into_iter().collect();
         let down = present.iter().filter(|node| !peers.is_alive(node));
         let down = down.map(|node| (*node, self.down_since.get(node).copied().unwrap_or_else(Instant::now)));
-        self.down_since = down.collect_map();
+        self.down_since = down.collect();
         self.silent_since.retain(|node, _| present.contains(node));
         present.retain(|node| !is_lost(service, self.down_since.get(node)));
         let has_changed = present != self.present;

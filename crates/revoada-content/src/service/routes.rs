@@ -27,7 +27,6 @@ use axum::{Json, Router};
 use futures::StreamExt as _;
 use revoada_core::access::{AccessRequest, AccessVerb, GROUP, IMAGES, cluster_resource};
 use revoada_core::error::ErrorKind;
-use revoada_net::task;
 use revoada_store::access::AuthenticatedCaller;
 use serde::Deserialize;
 use serde_json::json;
@@ -200,7 +199,7 @@ async fn add(
         Err(error) => {
             // A connection that closes with unread bytes is reset, and its client may lose the answer.
             let rest = async move { while let Some(Ok(_)) = chunks.next().await {} };
-            task::spawn(tokio::time::timeout(REFUSED_UPLOAD_READ_FOR, rest));
+            tokio::spawn(tokio::time::timeout(REFUSED_UPLOAD_READ_FOR, rest));
             Err(error.into())
         }
     }

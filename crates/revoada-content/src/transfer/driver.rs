@@ -12,7 +12,6 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _, TryFutureExt as _};
 use revoada_attest::NodeId;
 use revoada_core::error::ErrorKind;
-use revoada_net::task;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -66,7 +65,7 @@ impl DownloadDriver {
             unsynced_bytes: 0,
             trouble: None,
         };
-        task::spawn(async move {
+        tokio::spawn(async move {
             if let Err(error) = driver.run().await {
                 driver.download.fail(None, &error);
             }

@@ -14,7 +14,6 @@ use parking_lot::Mutex;
 use revoada_attest::NodeId;
 use revoada_core::error::{ErrorChain, ErrorKind};
 use revoada_mesh::transport::FramedStream;
-use revoada_net::task;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -143,7 +142,7 @@ impl BlobLinks {
             node,
             number,
         };
-        task::spawn(task.run(queue));
+        tokio::spawn(task.run(queue));
         BlobLink {
             number,
             requests,

@@ -11,7 +11,6 @@ use super::InitialMember;
 use crate::declaration::ClusterDeclaration;
 use crate::name_order::NaturalName;
 use crate::placement::{NodeSite, SiteCounts};
-use crate::sorting::SharedSort as _;
 
 /// Chooses one initial member after the other: from the zone or rack with the fewest so far, and there the first by
 /// name.
@@ -22,7 +21,7 @@ pub(super) fn first(
     let wanted = declaration.topology().voters(initial_members.len());
     let placement = declaration.strategy().placement;
     let mut candidates: Vec<(&NodeId, &InitialMember)> = initial_members.iter().collect();
-    candidates.order_by_key(|(_, initial_member)| NaturalName(&initial_member.name));
+    candidates.sort_by_key(|(_, initial_member)| NaturalName(&initial_member.name));
 
     let mut chosen: Vec<(&NodeId, &InitialMember)> = Vec::new();
     if let Some(witness) = declaration.witness()

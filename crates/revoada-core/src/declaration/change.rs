@@ -12,7 +12,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::ClusterDeclaration;
-use crate::sorting::SharedSort as _;
 
 /// A change of the declaration, as the log holds it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -168,7 +167,7 @@ pub fn differences(from: &ClusterDeclaration, to: &ClusterDeclaration) -> Vec<De
         to: None,
     });
     changed.extend(gone);
-    changed.order_by(|a, b| a.path.cmp(&b.path));
+    changed.sort_by(|a, b| a.path.cmp(&b.path));
     changed
 }
 

@@ -59,7 +59,6 @@ pub(crate) use validation::is_name;
 #[deprecated(since = "0.7.0", note = "use `InvalidDeclaration`")]
 pub type ClusterCoherenceError = InvalidDeclaration;
 
-use crate::sorting::SharedSort as _;
 use crate::topology::TopologyStrategy;
 use file::DeclarationFile;
 use reader::DeclarationReader;
@@ -234,7 +233,7 @@ fn judge_tree(
 fn put_in_order(findings: &mut [DeclarationFinding], tree: &DocumentTree) {
     let mut places = BTreeMap::new();
     number_places(tree, String::new(), &mut places);
-    findings.order_by_key(|finding| (place(&finding.path, &places), finding.code));
+    findings.sort_by_key(|finding| (place(&finding.path, &places), finding.code));
 }
 
 fn number_places(tree: &DocumentTree, path: String, places: &mut BTreeMap<String, usize>) {

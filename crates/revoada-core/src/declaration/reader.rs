@@ -9,7 +9,6 @@ use super::duration::{self, InvalidDuration};
 use super::finding::{DeclarationFinding, FindingCode};
 use super::spelling::nearest;
 use super::tree::{DocumentTree, quoted};
-use crate::sorting::CollectMap as _;
 
 /// The findings so far, and the paths whose values are only placeholders in the draft.
 #[derive(Debug, Default)]
@@ -288,7 +287,7 @@ impl DeclarationReader {
                 };
                 Some((flag.clone(), text))
             });
-            flags.insert(program.clone(), values.collect_map());
+            flags.insert(program.clone(), values.collect());
         }
         flags
     }

@@ -19,7 +19,6 @@ use serde::{Deserialize, Serialize};
 use crate::declaration::FaceKind;
 use crate::limits;
 use crate::roles::{NodeRecord, Roles};
-use crate::sorting::CollectMap as _;
 
 #[cfg(test)]
 mod tests;
@@ -230,7 +229,7 @@ pub fn wanted(
     sight: &ComponentObservations<'_>,
 ) -> BTreeMap<&'static str, ComponentAction> {
     let of_payload = |payload: &ControlPlaneComponent| (payload.program, sight.wanted(payload, payloads));
-    payloads.iter().map(of_payload).collect_map()
+    payloads.iter().map(of_payload).collect()
 }
 
 impl ComponentObservations<'_> {

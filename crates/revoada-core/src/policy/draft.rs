@@ -11,7 +11,6 @@ use super::shape::{ChosenVoters, others};
 use super::{PlanStep, PolicyObservations, RoleIntent, RolePlan, survives};
 use crate::limits::{QUARANTINE_ALIVE_MS, ROLE_CHANGE_INTERVAL_MS};
 use crate::roles::{MemberLiveness, NodeRecord, PendingRoleChange, QuarantinedBy, RoleNote, Roles};
-use crate::sorting::SharedSort as _;
 
 pub(super) struct PlanDraft<'a> {
     pub(super) observed: &'a PolicyObservations,
@@ -201,7 +200,7 @@ impl<'a> PlanDraft<'a> {
             .iter()
             .filter(|(node, _)| self.roles.get(node).is_none());
         let mut missing: Vec<_> = missing.collect();
-        missing.order_by_key(|(node, initial_member)| (!observed.voters.contains(node), initial_member.name.clone()));
+        missing.sort_by_key(|(node, initial_member)| (!observed.voters.contains(node), initial_member.name.clone()));
         let nodes = self.roles.members().count() + missing.len();
         for (node, initial_member) in missing {
             let (to, reason) = match observed.voters.contains(node) {

@@ -11,7 +11,6 @@ use super::{NodeObservation, PlanStep, PolicyObservations, ReplicationStatus, Ro
 use crate::limits::PLANS_PER_TICK_MAX;
 use crate::name_order::NaturalName;
 use crate::roles::{MemberLiveness, RoleNote};
-use crate::sorting::SharedSort as _;
 
 /// Number of plans after which a rehearsal gives up.
 const PLANS_MAX: usize = 8 * PLANS_PER_TICK_MAX;
@@ -100,7 +99,7 @@ pub fn rehearse(
     let removable = nodes.removable.iter().filter_map(|name| observed.roles.by_name(name));
     let mut removable: Vec<(NodeId, String)> = removable.map(|record| (record.id, record.name.clone())).collect();
     // The fewer voters are among them, the fewer have to be replaced.
-    removable.order_by_key(|(node, _)| (*node == observed.leader, observed.voters.contains(node)));
+    removable.sort_by_key(|(node, _)| (*node == observed.leader, observed.voters.contains(node)));
     removable.truncate(nodes.surplus);
     if !removable.is_empty() {
         for (node, name) in removable {
@@ -169,7 +168,7 @@ fn carry_out(
     let draft = PlanDraft::new(observed, intent, now_ms);
     let names = |nodes: &mut dyn Iterator<Item = &NodeId>| -> Vec<String> {
         let mut names: Vec<String> = nodes.map(|node| draft.name(node).to_owned()).collect();
-        names.order_by(|a, b| NaturalName(a).cmp(&NaturalName(b)));
+        names.sort_by(|a, b| NaturalName(a).cmp(&NaturalName(b)));
         names
     };
     let after: &BTreeSet<NodeId> = &observed.voters;

@@ -9,7 +9,6 @@ use super::draft::PlanDraft;
 use crate::name_order::NaturalName;
 use crate::placement::{Crowding, NodeSite, SiteCounts};
 use crate::roles::{NodeRecord, PendingRoleChange, QuarantinedBy};
-use crate::sorting::SharedSort as _;
 use crate::topology::TopologyStrategy;
 
 /// Returns the desired number of voters of a cluster of `nodes` nodes: the topology's answer, corrected to a number
@@ -216,7 +215,7 @@ impl<'a> VoterChoice<'a> {
             .members()
             .filter(|record| record.is_voter())
             .partition(|record| may_leave(record));
-        leave.order_by_key(|record| {
+        leave.sort_by_key(|record| {
             let standing = (record.quarantined.is_some(), record.drained);
             (
                 draft.is_lost(&record.id),
@@ -325,7 +324,7 @@ impl<'a> VoterChoice<'a> {
         let draft = self.draft;
         let mut askers = self.candidates();
         askers.retain(|record| wants_in(record));
-        askers.order_by_key(|record| name_order(record));
+        askers.sort_by_key(|record| name_order(record));
         for asker in askers {
             let victim = self
                 .stay
@@ -596,7 +595,7 @@ impl<'a> VoterChoice<'a> {
                 (*record, with_cause(draft, record, reason))
             })
             .collect();
-        outgoing_voters.order_by_key(|(record, _)| (!draft.is_lost(&record.id), name_order(record)));
+        outgoing_voters.sort_by_key(|(record, _)| (!draft.is_lost(&record.id), name_order(record)));
         outgoing_voters.extend(self.dropped.iter().map(|(record, reason)| (*record, reason.clone())));
         let demotion = |(record, reason): &(&NodeRecord, String)| {
             let to = record.wish.filter(|role| *role != Role::ControlPlane).unwrap_or(role);

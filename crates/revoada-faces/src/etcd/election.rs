@@ -9,7 +9,6 @@ use revoada_etcd_api::v3electionpb::{
     CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, LeaderResponse, ProclaimRequest, ProclaimResponse,
     ResignRequest, ResignResponse,
 };
-use revoada_net::task;
 use revoada_store::{TxnOutcome, watch_keys};
 use tokio::sync::mpsc;
 use tonic::{Code, Request, Response, Status};
@@ -146,7 +145,7 @@ impl Election for EtcdFace {
             .await?
             .may(&queue_needs(&request.get_ref().name)[1..])?;
         let (leads, seen) = mpsc::channel(1);
-        task::spawn(Self::observe(self.clone(), request.into_inner().name, leads));
+        tokio::spawn(Self::observe(self.clone(), request.into_inner().name, leads));
         let answers = futures::stream::unfold(
             seen,
             |mut seen| async move { seen.recv().await.map(|next| (next, seen)) },

@@ -16,7 +16,6 @@ use revoada_etcd_api::etcdserverpb::{
     AlarmRequest, AlarmResponse, DefragmentRequest, DefragmentResponse, HashKvRequest, HashKvResponse, HashRequest,
     HashResponse, MoveLeaderRequest, MoveLeaderResponse, SnapshotResponse, StatusRequest, StatusResponse,
 };
-use revoada_net::task;
 use revoada_store::{Consistency, MoveLeaderError};
 use serde::{Deserialize, Serialize};
 use tonic::{Request, Response, Status};
@@ -58,7 +57,7 @@ fn digest(view: &KeyspaceView, revision: Revision) -> Result<u32, Status> {
 
 /// Runs [`digest`] on a thread for blocking work.
 async fn digest_beside(view: KeyspaceView, revision: Revision) -> Result<u32, Status> {
-    task::spawn_blocking(move || digest(&view, revision))
+    tokio::task::spawn_blocking(move || digest(&view, revision))
         .await
         .map_err(|error| Status::internal(error.to_string()))?
 }

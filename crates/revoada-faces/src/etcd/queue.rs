@@ -8,7 +8,6 @@ use revoada_core::keyspace::{
     Compare, CompareRelation, CompareTarget, EventKind, KeyEntry, KeyRange, LeaseId, OpResult, RangeQuery, Revision,
     Txn, TxnOp,
 };
-use revoada_net::task;
 use revoada_store::{Consistency, KeyEvents, TxnOutcome, watch_keys};
 use tonic::Status;
 
@@ -61,7 +60,7 @@ impl Drop for GivesUp<'_> {
     fn drop(&mut self) {
         if self.armed {
             let (face, key) = (self.face.clone(), self.key.clone());
-            task::spawn(async move {
+            tokio::spawn(async move {
                 // If this fails, the key expires with its lease.
                 drop(face.keyspace.txn(Txn::always(vec![TxnOp::delete(one(&key))])).await);
             });

@@ -19,7 +19,6 @@ use revoada_core::snapshot::SnapshotContent;
 use revoada_etcd_api::bolt::BoltLayout;
 use revoada_etcd_api::database::DIGEST_BYTES;
 use revoada_etcd_api::etcdserverpb::SnapshotResponse;
-use revoada_net::task;
 use revoada_store::{Consistency, SnapshotExtras, write_snapshot};
 use sha2::{Digest, Sha256};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
@@ -111,7 +110,7 @@ fn write_pieces<E: std::error::Error + 'static>(
         hasher: Sha256::new(),
         pieces,
     };
-    task::spawn_blocking(move || {
+    tokio::task::spawn_blocking(move || {
         // Released when the work is done, even if the client has disconnected.
         let _place = place;
         match write(&mut sink) {

@@ -18,7 +18,6 @@ use futures::stream;
 use http_body_util::BodyExt as _;
 use revoada_core::error::ErrorKind;
 use revoada_core::limits::{HTTP_BODY_DURATION_MAX, SNAPSHOT_TRANSFERS_MAX, SNAPSHOT_UPLOAD_BYTES_MAX};
-use revoada_net::task;
 use revoada_store::access::users::SnapshotUsers;
 use serde::Deserialize;
 use tokio::runtime::Handle;
@@ -63,7 +62,7 @@ pub async fn save(State(face): State<NativeFace>, NativeCaller(caller): NativeCa
 type OutgoingSpool = (File, OwnedSemaphorePermit);
 
 async fn next_chunk((mut file, place): OutgoingSpool) -> io::Result<Option<(Bytes, OutgoingSpool)>> {
-    let read = task::spawn_blocking(move || {
+    let read = tokio::task::spawn_blocking(move || {
         let mut chunk = vec![0; CHUNK_BYTES];
         let count = file.read(&mut chunk)?;
         chunk.truncate(count);
@@ -177,7 +176,7 @@ fn spool_failure(error: io::Error) -> Failure {
 }
 
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, Failure> + Send + 'static) -> Result<T, Failure> {
-    task::spawn_blocking(work).await.map_err(|error| {
+    tokio::task::spawn_blocking(work).await.map_err(|error| {
         // The work may have finished, so its outcome is unknown.
         Failure::because(
             ErrorKind::OutcomeUnknown,

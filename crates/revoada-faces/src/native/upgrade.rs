@@ -10,7 +10,6 @@ use futures::future::BoxFuture;
 use hyper_util::rt::TokioIo;
 use revoada_core::error::ErrorKind;
 use revoada_core::limits::FRAME_CONNECTIONS_MAX;
-use revoada_net::task;
 use revoada_store::access::CallerApi;
 
 use super::frames::{Answer, Call, FramedCallHandler, serve};
@@ -46,7 +45,7 @@ pub async fn frames(
     let calls = CallerCalls {
         resources: face.resources(&NativeCaller(caller.through(CallerApi::Frames))),
     };
-    task::spawn(async move {
+    tokio::spawn(async move {
         match upgrade.await {
             Ok(connection) => {
                 let closed = serve(TokioIo::new(connection), calls, stopping).await;

@@ -11,7 +11,6 @@ use revoada_core::limits;
 use revoada_core::timestamp::milliseconds;
 use revoada_mesh::keyspace::WallClock;
 use revoada_net::backoff::Backoff;
-use revoada_net::task;
 use revoada_node::hooks::{BackupMetrics, BackupReports};
 use revoada_store::{HealthCheck, Keyspace, StoreBackend};
 use tokio::runtime::Handle;
@@ -291,7 +290,7 @@ fn io_of(error: &(dyn std::error::Error + 'static)) -> Option<std::io::Error> {
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, BackupError> + Send + 'static,
 ) -> Result<T, BackupError> {
-    match task::spawn_blocking(work).await {
+    match tokio::task::spawn_blocking(work).await {
         Ok(done) => done,
         Err(error) => Err(BackupError::GivenUp(error.to_string())),
     }

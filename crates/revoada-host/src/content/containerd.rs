@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use revoada_core::declaration::{FaceKind, UpstreamRegistry};
-use revoada_net::task;
 
 use super::ContentDependencies;
 use crate::engine_files::{containerd_advice, keep_for_containerd};
@@ -46,7 +45,7 @@ impl KubeletRuntime {
         while !tokio::fs::try_exists(&self.socket).await.unwrap_or(false) {
             tokio::time::sleep(SOCKET_POLL_INTERVAL).await;
         }
-        drop(task::spawn_blocking(move || self.write(Path::new("/"), port)).await);
+        drop(tokio::task::spawn_blocking(move || self.write(Path::new("/"), port)).await);
     }
 
     fn write(&self, root: &Path, port: u16) {

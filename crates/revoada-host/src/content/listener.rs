@@ -16,7 +16,6 @@ use axum::response::Response;
 use futures::future::BoxFuture;
 use revoada_core::{Digest, limits};
 use revoada_net::listener::{Connections, PlacedConnection};
-use revoada_net::task;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
@@ -102,6 +101,6 @@ async fn accept(listener: TcpListener, origins: ListenerOrigins, answer: &Regist
                 })
             }
         };
-        task::spawn(http_server::serve(stream, place, service, stop.clone()));
+        tokio::spawn(http_server::serve(stream, place, service, stop.clone()));
     }
 }

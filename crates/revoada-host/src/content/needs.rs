@@ -10,7 +10,6 @@ use revoada_content::{ContentError, ContentNeeds, NeededImage};
 use revoada_core::declaration::UpstreamRegistry;
 use revoada_core::error::{ErrorChain, ErrorKind};
 use revoada_core::keyspace::{KeyRange, KeyspaceView, RangeQuery, space};
-use revoada_net::task;
 use revoada_store::{Consistency, Keyspace, ListRequest, StoreBackend};
 
 use super::ContentDependencies;
@@ -70,7 +69,7 @@ async fn search(
     mut found: FoundImageNames,
     step: impl FnOnce(&mut FoundImageNames) -> Result<(), ContentError> + Send + 'static,
 ) -> Result<FoundImageNames, ContentError> {
-    let searched = task::spawn_blocking(move || step(&mut found).map(|()| found)).await;
+    let searched = tokio::task::spawn_blocking(move || step(&mut found).map(|()| found)).await;
     searched.map_err(|error| unknown(&ErrorChain(&error).to_string()))?
 }
 

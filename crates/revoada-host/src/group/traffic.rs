@@ -12,7 +12,6 @@ use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
 use revoada_attest::NodeId;
 use revoada_core::limits;
-use revoada_core::sorting::SharedSort as _;
 use revoada_mesh::runtime::Runtime;
 use revoada_store::{PeerMetrics, RoundTripTimes, TrafficCounters};
 
@@ -70,7 +69,7 @@ impl<R: Runtime> NodeRaftGroup<R> {
             }
         });
         let mut metrics: Vec<_> = metrics.collect();
-        metrics.order_by_key(|peer| peer.member);
+        metrics.sort_by_key(|peer| peer.member);
         metrics
     }
 

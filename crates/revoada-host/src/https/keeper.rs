@@ -21,7 +21,6 @@ use revoada_mesh::consensus::{Consensus, ProposeError};
 use revoada_mesh::keyspace::WallClock;
 use revoada_mesh::membership::GossipView;
 use revoada_mesh::runtime::Runtime;
-use revoada_net::task;
 use revoada_node::FEATURE_VERBS;
 use revoada_node::features::{NodeFeature, NodeFeatures};
 use revoada_node::member::ClusterMember;
@@ -107,7 +106,7 @@ impl From<ProposeError> for HttpsRequestFailure {
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, HttpsCertificateError> + Send + 'static,
 ) -> Result<T, HttpsRequestFailure> {
-    let done = task::spawn_blocking(work).await;
+    let done = tokio::task::spawn_blocking(work).await;
     let done = done.map_err(|error| HttpsRequestFailure::unavailable(&error))?;
     done.map_err(|error| HttpsRequestFailure::unavailable(&error))
 }

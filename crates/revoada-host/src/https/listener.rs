@@ -7,7 +7,6 @@ use revoada_attest::Digest;
 use revoada_core::error::ErrorChain;
 use revoada_core::limits;
 use revoada_net::listener::{Connections, PlacedConnection};
-use revoada_net::task;
 use revoada_net::{handshake, tls};
 use revoada_store::access::AccessControl;
 use tokio::net::TcpListener;
@@ -79,7 +78,7 @@ impl HttpsListener {
             let (acceptor, access) = (self.acceptor.clone(), access.clone());
             let (slot, origins, stop) = (slot.clone(), self.origins.clone(), stop.clone());
             let (kubernetes, page) = (kubernetes.clone(), page.clone());
-            task::spawn(async move {
+            tokio::spawn(async move {
                 let Some(stream) = kubernetes.divert(stream).await else {
                     return;
                 };

@@ -11,7 +11,6 @@ use axum::{Extension, Json, Router};
 use futures::{FutureExt as _, StreamExt as _};
 use revoada_core::limits;
 use revoada_core::roles::MemberLiveness;
-use revoada_core::sorting::SharedSort as _;
 use revoada_core::timestamp::Timestamp;
 use revoada_store::access::AuthenticatedCaller;
 use revoada_store::access::login::{LOGIN_PATH, LoginInfo};
@@ -51,7 +50,7 @@ async fn login(State(node): State<HttpsRouteState>, Extension(caller): Extension
         Ok(status) => status.nodes,
         Err(error) => return error_response(error.kind(), &error.to_string()),
     };
-    nodes.order_by_key(|node| {
+    nodes.sort_by_key(|node| {
         (
             !node.voter && !node.learner,
             node.membership != MemberLiveness::Alive,

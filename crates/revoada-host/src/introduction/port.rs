@@ -30,7 +30,6 @@ use revoada_mesh::consensus::Consensus;
 use revoada_mesh::transport::NodeProtocol;
 use revoada_net::handshake::{self, RefusedHandshakeLog};
 use revoada_net::listener::{HandshakePlace, HandshakePlaces, StreamListener, accept};
-use revoada_net::task::{self, SpawnBoxed};
 use rustls::server::Acceptor;
 use rustls::{ClientConfig, ServerConfig};
 use tokio::net::{TcpListener, TcpStream};
@@ -309,7 +308,7 @@ impl PeerPort {
                 refused: Arc::default(),
                 opened: Instant::now(),
             };
-            task::spawn(
+            tokio::spawn(
                 closed
                     .clone()
                     .run_until_cancelled_owned(port_listener.accept_connections(listener)),
@@ -355,7 +354,7 @@ impl PeerPortListener {
             let (tcp, address) = accept(&mut listener).await;
             let HandshakePlace { place, over } = places.start(place);
             let port_listener = self.clone();
-            tasks.spawn_boxed(async move {
+            tasks.spawn(async move {
                 if over
                     .run_until_cancelled(port_listener.answer(tcp, address))
                     .await

@@ -13,7 +13,6 @@ use revoada_core::error::ErrorKind;
 use revoada_core::limits;
 use revoada_jobs::{JobsService, nomad_refusal};
 use revoada_net::listener::{Connections, PlacedConnection};
-use revoada_net::task;
 use revoada_net::{handshake, tls};
 use revoada_store::access::{AccessControl, CallerApi, Credential};
 use tokio::net::TcpListener;
@@ -125,7 +124,7 @@ impl NomadGateway {
                 let (gateway, service, address) = (gateway.clone(), service.clone(), address.clone());
                 async move { gateway.answer(&service, address, request.map(Body::new)).await }
             };
-            task::spawn(async move {
+            tokio::spawn(async move {
                 let Some(acceptor) = acceptor else {
                     return http_server::serve(stream, place, answer, stop).await;
                 };

@@ -15,7 +15,6 @@ use hyper::body::Incoming;
 use revoada_core::limits;
 use revoada_net::handshake;
 use revoada_net::listener::{ConnectionPlace, Connections, PlacedConnection};
-use revoada_net::task;
 use revoada_net::tls::{CertificateFiles, ServerTls, TlsRules};
 use revoada_store::TrafficCounters;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -200,7 +199,7 @@ impl EtcdListener {
                     // Answers are small and are waited for.
                     drop(stream.set_nodelay(true));
                     let (acceptor, serving, stop) = (acceptor.clone(), serving.clone(), stop.clone());
-                    task::spawn(async move {
+                    tokio::spawn(async move {
                         let Some(acceptor) = acceptor else {
                             return connection(stream, place, serving, |_| {}, stop).await;
                         };
@@ -220,7 +219,7 @@ impl EtcdListener {
                 {
                     let (acceptor, serving, stop) = (acceptor.clone(), serving.clone(), stop.clone());
                     let client = client.clone();
-                    task::spawn(async move {
+                    tokio::spawn(async move {
                         let Some(acceptor) = acceptor else {
                             return connection(stream, place, serving, |_| {}, stop).await;
                         };
@@ -272,7 +271,7 @@ pub(crate) async fn serve_socket(listener: UnixListener, service: EtcdRequestHan
             origins: ListenerOrigins::default(),
             traffic: Arc::default(),
         };
-        task::spawn(connection(stream, place, serving, know, stop.clone()));
+        tokio::spawn(connection(stream, place, serving, know, stop.clone()));
     }
 }
 

@@ -7,7 +7,6 @@ use axum::Router;
 use revoada_core::cluster_file::ClusterFile;
 use revoada_core::declaration::BackendConfig;
 use revoada_mesh::keyspace::{RAFT_CAPABILITIES, RaftKeyspace, WallClock};
-use revoada_net::task;
 use revoada_node::AuditPages;
 use revoada_node::backend_health::check_reachability;
 use revoada_node::features::{NodeFeature, NodeFeatures};
@@ -67,7 +66,7 @@ pub(super) async fn open(
         });
     }
     let path = options.config.folder.join(AUDIT_LOG);
-    let log = task::spawn_blocking(move || AuditLog::open(path, clock))
+    let log = tokio::task::spawn_blocking(move || AuditLog::open(path, clock))
         .await
         .map_err(|error| BootError::Backend(error.into()))?
         .map_err(|error| BootError::Backend(error.into()))?;
@@ -84,7 +83,7 @@ pub(super) fn with_audit_pages(features: &NodeFeatures, folder: &Path, clock_ms:
     let folder: Arc<Path> = folder.into();
     let pages: Arc<dyn NodeFeature> = Arc::new(AuditPages(Box::new(move |query| {
         let (folder, query) = (Arc::clone(&folder), query.by_clock(clock_ms()));
-        let read = task::spawn_blocking(move || read_page(&folder, &query));
+        let read = tokio::task::spawn_blocking(move || read_page(&folder, &query));
         Box::pin(async move { read.await.unwrap_or_else(|error| Err(std::io::Error::other(error))) })
     })));
     features.iter().cloned().chain([pages]).collect()
@@ -105,7 +104,7 @@ async fn open_declared(
         BackendConfig::Memory => memory.get_or_init(|| Arc::new(MemoryBackend::new())).clone(),
         BackendConfig::Folder { path } => {
             let path = options.config.folder.join(path);
-            let opened = task::spawn_blocking(move || FolderBackend::open(&FolderConfig { path }))
+            let opened = tokio::task::spawn_blocking(move || FolderBackend::open(&FolderConfig { path }))
                 .await
                 .map_err(|error| BootError::Backend(error.into()))?;
             Arc::new(opened.map_err(|error| BootError::Backend(error.into()))?)

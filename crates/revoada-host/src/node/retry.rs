@@ -13,7 +13,6 @@ use revoada_core::error::{ErrorChain, causes};
 use revoada_core::limits;
 use revoada_mesh::consensus::Consensus;
 use revoada_mesh::log::check_disk;
-use revoada_net::task;
 use tokio::task::JoinError;
 use tokio_util::sync::CancellationToken;
 
@@ -81,7 +80,7 @@ impl<'a> NodeRetry<'a> {
             return Ok(());
         }
         let (folder, log) = (self.options.config.folder.join("log"), self.options.log.clone());
-        let checked = task::spawn_blocking(move || check_disk(&folder, &log)).await;
+        let checked = tokio::task::spawn_blocking(move || check_disk(&folder, &log)).await;
         checked
             .map_err(|error| BootError::Backend(error.into()))?
             .map_err(BootError::Disk)

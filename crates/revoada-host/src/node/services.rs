@@ -17,7 +17,6 @@ use revoada_mesh::identity;
 use revoada_mesh::keyspace::RaftKeyspace;
 use revoada_mesh::membership::{Gossip, GossipConfig, NodeFacts};
 use revoada_mesh::transport::{NodeProtocol, NodeTransport};
-use revoada_net::task::{self, SpawnBoxed};
 use revoada_node::directory::StoredDirectory;
 use revoada_node::hooks::{BackupReports, RoomCheck, StopReason, SupervisedComponents};
 use revoada_node::member::{
@@ -210,7 +209,7 @@ impl NodeServices {
         };
         let directory = member_options.directory.clone();
         // From disk, off the runtime: a large state takes a while.
-        let mut found = task::spawn_blocking(move || OpenedMember::open(member_options))
+        let mut found = tokio::task::spawn_blocking(move || OpenedMember::open(member_options))
             .await
             .map_err(|error| BootError::Backend(error.into()))?
             .map_err(BootError::Consensus)?;
@@ -437,24 +436,24 @@ impl NodeServices {
         let listeners = CancellationToken::new();
         let evicted = transport.evicted();
         let mut tasks = JoinSet::new();
-        tasks.spawn_boxed(
+        tasks.spawn(
             listeners
                 .clone()
                 .run_until_cancelled_owned(transport.serve(listener, handlers))
                 .map_unit(),
         );
         routes = routes.merge(https::routes(https_keeper.clone(), admin.clone()));
-        tasks.spawn_boxed(https_keeper.keep());
+        tasks.spawn(https_keeper.keep());
         if let Some(jobs) = &mut jobs {
-            tasks.spawn_boxed(jobs.run(listeners.clone()));
+            tasks.spawn(jobs.run(listeners.clone()));
         }
         if let Some(content) = &content {
-            tasks.spawn_boxed(content.run(listeners.clone()));
+            tasks.spawn(content.run(listeners.clone()));
         }
         let page = PageSlot::default();
         let gateway = kubernetes::KubernetesGateway::default();
         if let Some(https) = https {
-            tasks.spawn_boxed(https.serve(
+            tasks.spawn(https.serve(
                 slot.clone(),
                 page.clone(),
                 access.clone(),
@@ -479,11 +478,11 @@ impl NodeServices {
             let counts = listeners
                 .clone()
                 .run_until_cancelled_owned(group.clone().count_leaders());
-            tasks.spawn_boxed(counts.map_unit());
+            tasks.spawn(counts.map_unit());
             let probes = listeners
                 .clone()
                 .run_until_cancelled_owned(group.clone().probe_members());
-            tasks.spawn_boxed(probes.map_unit());
+            tasks.spawn(probes.map_unit());
             let clients = group.counters.clients.clone();
             let served = options.faces.serve_etcd(EtcdApiContext {
                 bounds,
@@ -495,7 +494,7 @@ impl NodeServices {
                 stopping: stopping_seen.clone(),
             });
             for listener in etcd {
-                tasks.spawn_boxed(listener.serve(served.clone(), clients.clone(), listeners.clone()));
+                tasks.spawn(listener.serve(served.clone(), clients.clone(), listeners.clone()));
             }
             if let Some(settings) = kubernetes {
                 let dependencies = KubernetesDependencies {
@@ -529,30 +528,30 @@ impl NodeServices {
             });
             let word = as_member.word(config.folder.clone());
             let (consensus, on_removal) = (member.consensus().clone(), removed.clone());
-            tasks.spawn_boxed(async move {
+            tasks.spawn(async move {
                 roster::keep(word, me, consensus, evicted).await;
                 on_removal.cancel();
             });
         }
-        tasks.spawn_boxed(addresses::watch(addresses, member.clone()));
-        tasks.spawn_boxed(login_secret::keep(member.consensus().clone(), options.entropy.clone()));
+        tasks.spawn(addresses::watch(addresses, member.clone()));
+        tasks.spawn(login_secret::keep(member.consensus().clone(), options.entropy.clone()));
         for task in doing {
-            tasks.spawn_boxed(task);
+            tasks.spawn(task);
         }
         if let Some(standing) = backups {
             let is_replicated = cluster_file.declaration().backend().kind() == BackendKind::Openraft;
             let replica = is_replicated.then(|| keyspace.clone() as Arc<dyn Keyspace>);
             let clock_ms = options.clock_ms.clone();
-            tasks.spawn_boxed(backup::keep_while_replicated(
+            tasks.spawn(backup::keep_while_replicated(
                 standing,
                 store.clone(),
                 replica,
                 clock_ms,
             ));
         }
-        tasks.spawn_boxed(start_log::joins(config.name.clone(), admin.clone()));
-        tasks.spawn_boxed(access.keep());
-        tasks.spawn_boxed(rollout.task);
+        tasks.spawn(start_log::joins(config.name.clone(), admin.clone()));
+        tasks.spawn(access.keep());
+        tasks.spawn(rollout.task);
         let parts = ApiContext {
             backends,
             admin: admin.clone(),

@@ -13,7 +13,6 @@ use revoada_core::declaration::{ClusterDeclaration, DeclarationFinding, FaceSpec
 use revoada_core::error::{ErrorChain, causes};
 use revoada_core::limits::RESTART_MS_MAX;
 use revoada_core::payloads::{ProgramSeen, ProgramState};
-use revoada_net::task;
 use revoada_node::backend_health::check_reachability;
 use revoada_node::directory::StoredDirectory;
 use revoada_node::hooks::{DeclarationCheck, SupervisedComponents};
@@ -47,7 +46,7 @@ pub(super) fn check(
         Box::pin(async move {
             let has_other_access = next.backend().config != running.backend().config;
             let (folder, declared) = (place.folder.clone(), next.clone());
-            let checked = task::spawn_blocking(move || check_files(&folder, &running, &declared)).await;
+            let checked = tokio::task::spawn_blocking(move || check_files(&folder, &running, &declared)).await;
             checked.unwrap_or_else(|error| Err(error.to_string()))?;
             if !has_other_access {
                 return Ok(());
@@ -148,7 +147,7 @@ impl AlternateStarts {
             options.config.folder.join(StoredDirectory::FILE),
         );
         let why = ErrorChain(error).to_string();
-        let turned = task::spawn_blocking(move || StoredDirectory::open(files, path)?.turn(why));
+        let turned = tokio::task::spawn_blocking(move || StoredDirectory::open(files, path)?.turn(why));
         let has_turned = matches!(turned.await, Ok(Ok(true)));
         self.is_tried = has_turned && !had_failed;
         if self.is_tried {
@@ -162,7 +161,7 @@ impl AlternateStarts {
     pub async fn succeeded(&mut self, directory: &Arc<StoredDirectory>) {
         if std::mem::take(self).have_both_failed {
             let directory = directory.clone();
-            let forgotten = task::spawn_blocking(move || directory.retry()).await;
+            let forgotten = tokio::task::spawn_blocking(move || directory.retry()).await;
             if let Ok(Err(error)) = forgotten {
                 tracing::warn!(%error, "cannot record the retry of the declaration");
             }
@@ -187,7 +186,7 @@ pub(super) async fn try_out(directory: Arc<StoredDirectory>, programs: Supervise
                     "the changed declaration failed on this node; reverting to the previous one"
                 );
                 let directory = directory.clone();
-                task::spawn_blocking(move || directory.refuse(why)).await
+                tokio::task::spawn_blocking(move || directory.refuse(why)).await
             }
             // A node whose role has changed does not start it again.
             Some(ComponentWait::UntilStarted) if looks < POLLS_MAX => {
@@ -203,7 +202,7 @@ pub(super) async fn try_out(directory: Arc<StoredDirectory>, programs: Supervise
             }
             Some(ComponentWait::UntilStarted) | None => {
                 let directory = directory.clone();
-                task::spawn_blocking(move || directory.accept().map(|()| false)).await
+                tokio::task::spawn_blocking(move || directory.accept().map(|()| false)).await
             }
         };
         match noted {

@@ -19,7 +19,6 @@ use revoada_core::error::ErrorKind;
 use revoada_mesh::addresses::OwnAddress;
 use revoada_mesh::identity;
 use revoada_mesh::transport::{NodeProtocol, NodeTransport};
-use revoada_net::task::SpawnBoxed;
 use revoada_node::generation;
 use revoada_node::tasks::panicked;
 use revoada_node::untrusted::{UntrustedEnd, UntrustedMembership, UntrustedNode, UntrustedOptions};
@@ -113,18 +112,18 @@ pub(super) async fn run(
         )
         .await?;
         #[cfg(all(feature = "content", feature = "jobs"))]
-        tasks.spawn_boxed(crate::content::forward_registry(
+        tasks.spawn(crate::content::forward_registry(
             options,
             cluster_file.digest(),
             started.service(),
             stop.clone(),
         ));
         handlers.insert(NodeProtocol::Work, started.handler());
-        tasks.spawn_boxed(crate::rollout::follow_untrusted(options, &cluster_file, &started));
-        tasks.spawn_boxed(jobs.insert(started).run(stop.clone()));
+        tasks.spawn(crate::rollout::follow_untrusted(options, &cluster_file, &started));
+        tasks.spawn(jobs.insert(started).run(stop.clone()));
     }
-    tasks.spawn_boxed(transport.clone().serve(listener, handlers));
-    tasks.spawn_boxed(addresses::watch_untrusted(
+    tasks.spawn(transport.clone().serve(listener, handlers));
+    tasks.spawn(addresses::watch_untrusted(
         seeds,
         address,
         node.clone(),

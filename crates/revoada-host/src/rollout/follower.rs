@@ -14,7 +14,6 @@ use revoada_content::{BlobInfo, BlobStream, ContentError};
 use revoada_core::payloads::ProgramState;
 use revoada_core::timestamp::milliseconds;
 use revoada_net::backoff::Backoff;
-use revoada_net::task;
 use revoada_node::hooks::SupervisedComponents;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
@@ -185,7 +184,7 @@ impl RolloutFollower {
     async fn tidy(&self) {
         let (folder, choice) = (self.folder.clone(), self.choice.clone());
         // It logs its own failures.
-        drop(task::spawn_blocking(move || folder.tidy(choice.as_ref())).await);
+        drop(tokio::task::spawn_blocking(move || folder.tidy(choice.as_ref())).await);
     }
 
     async fn prepare(&mut self, release: SignedRelease, feature_level: u32) -> io::Result<()> {
@@ -216,7 +215,7 @@ impl RolloutFollower {
             feature_level,
         };
         if let Some(offered) = &mut self.offered {
-            let task = task::spawn(async move { preparation.run().await });
+            let task = tokio::spawn(async move { preparation.run().await });
             offered.preparation = Some(AbortOnDropHandle::new(task));
         }
         Ok(())

@@ -10,7 +10,6 @@ mod tests;
 use std::time::Duration;
 
 use revoada_attest::NodeId;
-use revoada_core::sorting::SharedSort as _;
 
 use super::limits::{BATCH_NODES_MAX, BATCHES, SETTLE_MS, report_wait_max};
 use super::model::{RolloutFailure, RolloutNodeState, RolloutPhase, RolloutRecord, RolloutStep};
@@ -233,7 +232,7 @@ fn go_back(next: &mut RolloutRecord, cluster: &RolloutClusterView, can_go_back: 
 /// Returns those of the `due` nodes that restart next: some workers, or else one replica.
 fn batch(cluster: &RolloutClusterView, mut due: Vec<&RolloutNodeView>) -> Vec<NodeId> {
     let is_worker = |node: &&RolloutNodeView| node.rank == RestartRank::Worker;
-    due.order_by_key(|node| node.rank);
+    due.sort_by_key(|node| node.rank);
     match due.first() {
         Some(node) if is_worker(node) => {
             let workers = cluster.nodes.iter().filter(is_worker).count();

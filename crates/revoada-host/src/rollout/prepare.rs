@@ -15,7 +15,6 @@ use revoada_content::BlobInfo;
 use revoada_core::error::ErrorChain;
 use revoada_net::backoff::Backoff;
 use revoada_net::durable_file::{DurableFile, FileReaders};
-use revoada_net::task;
 use revoada_node::VERSION;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::time::timeout;
@@ -30,7 +29,7 @@ use super::signature::verify_release;
 pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
-    task::spawn_blocking(work).await.map_err(io::Error::other)?
+    tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
 }
 
 /// The preparation of one node for one rollout.

@@ -1,5 +1,6 @@
 //! The leader's answers to other nodes. An untrusted one gets only what concerns its own allocations.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -10,14 +11,13 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use revoada_attest::NodeId;
 use revoada_core::error::ErrorKind;
-use revoada_core::jobs::{
-    Allocation, DesiredStatus, JobNamespace, JobRecord, JobRegistration, JobStatus, JobVariable, META_GROUP_NAMES,
-    NamespacedName, NodeFingerprint, WorkCommand, WorkId, WorkNode, WorkNodeStatus, WorkRefused, WorkState,
-};
-use revoada_core::sorting::CollectMap as _;
 use revoada_core::timestamp::milliseconds;
 use revoada_net::http_body::read_within;
 use revoada_nomad::{JobsCluster as _, WorkFailure, reader_with_host_options};
+use revoada_scheduler::{
+    Allocation, DesiredStatus, JobNamespace, JobRecord, JobRegistration, JobStatus, JobVariable, META_GROUP_NAMES,
+    NamespacedName, NodeFingerprint, WorkCommand, WorkId, WorkNode, WorkNodeStatus, WorkRefused, WorkState,
+};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -170,10 +170,10 @@ impl TermState {
             answer.is_unstored |= !self.store(command).await?;
         }
         if !states.is_empty() && !answer.needs_fingerprint {
-            let mut states = states
+            let mut states: BTreeMap<_, _> = states
                 .into_iter()
                 .map(|(id, state)| (id, Arc::unwrap_or_clone(state)))
-                .collect_map();
+                .collect();
             if !is_trusted {
                 reports::bound_states(&self.committed(), node, &mut states);
             }

@@ -5,9 +5,9 @@
 
 use std::collections::BTreeMap;
 
-use revoada_core::jobs::limits::SETTLE_RECORDS_MAX;
-use revoada_core::jobs::{StoredWorkRecord, WorkOutcome, WorkState};
 use revoada_nomad::WorkFailure;
+use revoada_scheduler::limits::SETTLE_RECORDS_MAX;
+use revoada_scheduler::{StoredWorkRecord, WorkOutcome, WorkState};
 
 use super::{CommandAnswer, QueuedCommand};
 use crate::limits::RECORD_BYTES_MIN;
@@ -97,7 +97,7 @@ impl ExecutedBatch {
 
 #[cfg(test)]
 mod tests {
-    use revoada_core::jobs::{Allocation, JobVariable, NamespacedName, WorkCommand};
+    use revoada_scheduler::{Allocation, JobVariable, NamespacedName, WorkCommand};
 
     use super::super::fixtures::{cluster, register};
     use super::*;

@@ -1,9 +1,9 @@
 //! A scheduler's state for the tests of the leader.
 
-use revoada_core::jobs::{
+use revoada_jobspec::{JobTarget, admit_job};
+use revoada_scheduler::{
     DriverHealth, JobRegistration, META_GROUP_NAMES, NodeFingerprint, WorkCommand, WorkId, WorkState,
 };
-use revoada_jobspec::{JobTarget, admit_job};
 use serde_json::json;
 
 /// Returns a state with the untrusted nodes `n1`, `n2` and so on, whose ids are their numbers.

@@ -5,8 +5,8 @@
 
 use axum::body::Body;
 use axum::response::{IntoResponse as _, Response};
-use revoada_core::jobs::WorkRefused;
 use revoada_nomad::{JobsCluster as _, WorkFailure};
+use revoada_scheduler::WorkRefused;
 
 use super::term::TermState;
 use crate::image_names::images_of_node;

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use revoada_core::jobs::WorkNodeStatus;
-use revoada_core::jobs::limits::TASKS_OUTLIVE_NODE;
+use revoada_scheduler::WorkNodeStatus;
+use revoada_scheduler::limits::TASKS_OUTLIVE_NODE;
 use tokio::net::TcpStream;
 
 use crate::limits::{FROZEN_AFTER, HEARTBEAT_PER_NODE, SILENCE_MIN};

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use revoada_core::jobs::{
+use revoada_scheduler::{
     Allocation, AllocationState, ClientStatus, NodeFingerprint, TaskEvent, WorkId, WorkNode, WorkState,
 };
 
@@ -144,7 +144,7 @@ pub fn checked_address(known: &WorkState, node: WorkId, claimed: &str, source: I
 
 #[cfg(test)]
 mod tests {
-    use revoada_core::jobs::{ServiceInstance, TaskState, WorkCommand, WorkNodeStatus};
+    use revoada_scheduler::{ServiceInstance, TaskState, WorkCommand, WorkNodeStatus};
 
     use super::super::fixtures::{cluster, register};
     use super::*;

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use revoada_core::error::ErrorChain;
-use revoada_core::jobs::WorkState;
 use revoada_core::keyspace::Revision;
 use revoada_net::task;
+use revoada_scheduler::WorkState;
 use revoada_store::StoreError;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -49,7 +49,7 @@ impl StaleReads {
             used: Instant::now(),
         };
         if slot.replace(loaded).is_none() {
-            task::spawn(drop_when_idle(self.0.clone()));
+            tokio::spawn(drop_when_idle(self.0.clone()));
         }
         Some(state)
     }

@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use revoada_core::jobs::{StoredWorkRecord, WORK_COUNTERS_KEY, WorkState};
 use revoada_core::keyspace::{
     Compare, CompareRelation, CompareTarget, KeyRange, KeyspaceView, RangeQuery, Revision, Txn, TxnOp, space,
 };
 use revoada_core::limits::TXN_OPS_MAX;
 use revoada_core::timestamp::milliseconds;
+use revoada_scheduler::{StoredWorkRecord, WORK_COUNTERS_KEY, WorkState};
 use revoada_store::{Consistency, Keyspace, KeyspaceError, StoreError};
 use serde::{Deserialize, Serialize};
 

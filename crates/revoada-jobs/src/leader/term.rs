@@ -11,9 +11,9 @@ use axum::response::Response;
 use parking_lot::Mutex;
 use revoada_attest::NodeId;
 use revoada_core::fencing::FenceTiming;
-use revoada_core::jobs::{WorkCommand, WorkId, WorkNode, WorkNodeStatus, WorkOutcome, WorkState};
 use revoada_core::keyspace::Revision;
 use revoada_nomad::{JobsCluster, JobsMember, JobsUnavailable, NomadApi, WorkFailure};
+use revoada_scheduler::{WorkCommand, WorkId, WorkNode, WorkNodeStatus, WorkOutcome, WorkState};
 use revoada_store::Consistency;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
@@ -175,7 +175,7 @@ impl JobsCluster for TermState {
         }
         if answer == MachineAnswer::Accepted || self.silence_of(node) < asked.elapsed() {
             let why = "the node still accepts connections or sends heartbeats, so it is not dead";
-            return Err(revoada_core::jobs::WorkRefused::Invalid(why.to_owned()).into());
+            return Err(revoada_scheduler::WorkRefused::Invalid(why.to_owned()).into());
         }
         self.execute(WorkCommand::FenceNode(node)).await
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use revoada_core::jobs::WorkId;
+use revoada_scheduler::WorkId;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::Instant;
 

@@ -6,11 +6,10 @@ use std::sync::Arc;
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
-use revoada_core::jobs::{
+use revoada_core::resource::{ResourceRef, key};
+use revoada_scheduler::{
     ClientStatus, JobRecord, JobResource, NamespacedName, WorkCommand, WorkId, WorkNode, WorkNodeStatus, WorkState,
 };
-use revoada_core::resource::{ResourceRef, key};
-use revoada_core::sorting::CollectMap as _;
 use tokio::time::Instant;
 
 use super::agents::secrets_of;
@@ -202,7 +201,7 @@ impl LeaderUpkeep {
             .nodes()
             .into_iter()
             .map(|key| (WorkId::of_bytes(key.as_bytes()), key));
-        let keys: BTreeMap<_, _> = keys.collect_map();
+        let keys: BTreeMap<_, _> = keys.collect();
         for node in state.all::<WorkNode>() {
             // An initial member sends heartbeats before the log lists it.
             let key = keys.get(&node.id).copied().or_else(|| self.term.key_of(node.id));

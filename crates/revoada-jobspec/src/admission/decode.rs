@@ -1,7 +1,7 @@
 //! Reads a job's JSON as Go does: keys match in any case, unknown ones are dropped, and `null` is the same as no key.
 
 use revoada_core::go_syntax::SECOND_NS;
-use revoada_core::jobs::limits::JOB_BYTES_MAX;
+use revoada_scheduler::limits::JOB_BYTES_MAX;
 use serde_json::{Map, Value};
 
 use super::{InvalidJob, JobFindings, is_zero};

@@ -1,6 +1,6 @@
 //! Validates the options of a task's driver: their names and their types.
 
-use revoada_core::jobs::TaskSpec;
+use revoada_scheduler::TaskSpec;
 use serde_json::{Map, Value};
 
 use super::{JobFindings, is_zero};

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use revoada_core::jobs::{JobSpec, ServiceSpec, TaskArtifact, TaskGroup, TaskSpec};
+use revoada_scheduler::{JobSpec, ServiceSpec, TaskArtifact, TaskGroup, TaskSpec};
 use serde_json::{Map, Value};
 
 use super::drivers::option_blocks;

@@ -2,7 +2,7 @@
 //!
 //! Rejected: refusing them. Earlier versions accepted them, and such jobs must stay updatable.
 
-use revoada_core::jobs::{JobSpec, TaskGroup, TaskSpec};
+use revoada_scheduler::{JobSpec, TaskGroup, TaskSpec};
 use serde_json::{Map, Value};
 
 use super::drivers::option_blocks;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use revoada_core::go_syntax::{SECOND_NS, format_duration_ns};
-use revoada_core::jobs::{GroupNetwork, ServiceCheck, ServiceSpec, TaskGroup};
+use revoada_scheduler::{GroupNetwork, ServiceCheck, ServiceSpec, TaskGroup};
 use serde_json::Value;
 
 use super::validate::refuse_block;

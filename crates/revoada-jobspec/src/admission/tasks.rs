@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use revoada_core::jobs::{JobSpec, TaskArtifact, TaskGroup, TaskSpec, TaskTemplate};
+use revoada_scheduler::{JobSpec, TaskArtifact, TaskGroup, TaskSpec, TaskTemplate};
 use serde_json::Value;
 
 use super::validate::{check_placement, check_restart, refuse_block};

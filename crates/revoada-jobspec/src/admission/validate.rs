@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use revoada_core::go_syntax::{SECOND_NS, format_duration_ns};
-use revoada_core::jobs::limits::JOB_ALLOCATIONS_MAX;
-use revoada_core::jobs::{
+use revoada_scheduler::limits::JOB_ALLOCATIONS_MAX;
+use revoada_scheduler::{
     DispatchSpec, GroupSpread, JobSpec, JobType, NodeAffinity, NodeConstraint, PeriodicSpec, ReschedulePolicy,
     RestartPolicy, TaskGroup, UpdateStrategy,
 };

@@ -2,8 +2,7 @@
 
 use revoada_core::go_syntax::SECOND_NS;
 use revoada_core::host_port::without_brackets;
-use revoada_core::jobs::StringMap;
-use revoada_core::sorting::CollectMap as _;
+use revoada_scheduler::StringMap;
 use serde_json::{Map, Value, json};
 
 use super::fields::{ComposeField, ComposeSection};
@@ -298,7 +297,7 @@ fn environment(input: ComposeInput<'_>, variables: &StringMap, service: &Compose
             None => all.remove(key),
         };
     }
-    all.into_iter().map(|(key, value)| (key, literal(&value))).collect_map()
+    all.into_iter().map(|(key, value)| (key, literal(&value))).collect()
 }
 
 /// Returns the services of the task: one with the check as a script, if there is one.

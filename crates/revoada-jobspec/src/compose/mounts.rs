@@ -6,9 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use revoada_core::jobs::StringMap;
-use revoada_core::jobs::limits::VARIABLE_BYTES_MAX;
-use revoada_core::sorting::CollectMap as _;
+use revoada_scheduler::StringMap;
+use revoada_scheduler::limits::VARIABLE_BYTES_MAX;
 use serde_json::{Value, json};
 
 use super::fields::{ComposeField, ComposeSection};
@@ -44,7 +43,7 @@ impl<'a> ProjectStorage<'a> {
             variables,
             volumes: volumes
                 .map(|(key, field)| (key, volume_name(project, key, &field.section())))
-                .collect_map(),
+                .collect(),
             configs: top.get("configs"),
             secrets: top.get("secrets"),
             shipped_bytes: 0,

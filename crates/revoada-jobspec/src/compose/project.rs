@@ -2,9 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use revoada_core::jobs::limits::VARIABLE_PATH_BYTES_MAX;
-use revoada_core::jobs::{META_ALIASES, META_DEPENDS_ON, META_GROUP_NAMES, StringMap};
-use revoada_core::sorting::CollectMap as _;
+use revoada_scheduler::limits::VARIABLE_PATH_BYTES_MAX;
+use revoada_scheduler::{META_ALIASES, META_DEPENDS_ON, META_GROUP_NAMES, StringMap};
 use serde_json::{Value, json};
 
 use super::fields::{ComposeField, ComposeSection};
@@ -266,6 +265,6 @@ impl<'a> ServiceRelations<'a> {
             .collect();
         let meta = [(META_ALIASES, aliases.join(",")), (META_DEPENDS_ON, awaited.join(","))];
         let meta = meta.into_iter().filter(|(_, value)| !value.is_empty());
-        meta.map(|(key, value)| (key.to_owned(), value)).collect_map()
+        meta.map(|(key, value)| (key.to_owned(), value)).collect()
     }
 }

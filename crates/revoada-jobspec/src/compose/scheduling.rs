@@ -4,7 +4,7 @@
 //! reserves little unless it asks for a reservation. Rejected: Nomad's default of 300 MB, at which databases are killed.
 
 use revoada_core::go_syntax::SECOND_NS;
-use revoada_core::jobs::META_RESTART;
+use revoada_scheduler::META_RESTART;
 use serde_json::{Value, json};
 
 use super::fields::{ComposeField, ComposeSection};

@@ -1,7 +1,7 @@
 use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 
-use revoada_core::jobs::{JobDocument, JobType, META_ALIASES, META_DEPENDS_ON, META_RESTART, TaskSpec};
+use revoada_scheduler::{JobDocument, JobType, META_ALIASES, META_DEPENDS_ON, META_RESTART, TaskSpec};
 use serde_json::json;
 
 use super::*;

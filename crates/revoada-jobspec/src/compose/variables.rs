@@ -1,6 +1,6 @@
 //! Variables: `${…}` in the values of a Compose file, and the files `.env` and `env_file`.
 
-use revoada_core::jobs::StringMap;
+use revoada_scheduler::StringMap;
 use serde_json::Value;
 
 use super::ComposeInput;

@@ -2,7 +2,7 @@
 
 use hcl::edit::expr::{Expression, ObjectKey};
 use hcl::edit::structure::{Block, Body};
-use revoada_core::jobs::StringMap;
+use revoada_scheduler::StringMap;
 use serde_json::{Map, Value};
 
 use super::evaluate::{JobFileEntry, JobFileScope};

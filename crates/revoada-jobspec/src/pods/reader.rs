@@ -6,8 +6,8 @@ use std::fmt;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use revoada_core::go_syntax::SECOND_NS;
-use revoada_core::jobs::StringMap;
-use revoada_core::jobs::limits::JOB_BYTES_MAX;
+use revoada_scheduler::StringMap;
+use revoada_scheduler::limits::JOB_BYTES_MAX;
 use serde_json::Value;
 
 use super::environment::PodTextPart;

@@ -1,4 +1,4 @@
-use revoada_core::jobs::JobDocument;
+use revoada_scheduler::JobDocument;
 
 use super::*;
 use crate::admission::tests::TARGET;

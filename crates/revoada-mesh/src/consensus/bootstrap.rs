@@ -8,7 +8,6 @@ use openraft::errors::{InitializeError, RaftError};
 use openraft::raft::AppendEntriesResponse;
 use revoada_attest::NodeId;
 use revoada_core::error::ErrorChain;
-use revoada_core::sorting::CollectMap as _;
 
 use super::seats::VoterSeat;
 use super::types::{AppendEntriesRequest, Entry, LogId, RaftMember, RaftMembership, Vote};
@@ -71,6 +70,6 @@ impl<R: Runtime> Consensus<R> {
         voters
             .iter()
             .map(|id| (*id, self.member(id, VoterSeat::InitialMember)))
-            .collect_map()
+            .collect()
     }
 }

@@ -10,7 +10,6 @@ use revoada_attest::NodeId;
 use revoada_attest::planted::{Bug, is_planted};
 use revoada_core::error::ErrorChain;
 use revoada_core::limits;
-use revoada_core::sorting::CollectMap as _;
 
 use super::seats::VoterSeat;
 use super::types::RaftMember;
@@ -36,7 +35,7 @@ impl<R: Runtime> Consensus<R> {
         let new: BTreeMap<_, _> = wanted
             .difference(&known)
             .map(|id| (*id, self.member(id, VoterSeat::Any)))
-            .collect_map();
+            .collect();
         if !new.is_empty() {
             self.change(ChangeMembers::AddNodes(new)).await?;
         }
@@ -120,7 +119,7 @@ impl<R: Runtime> Consensus<R> {
             return Ok(());
         }
         let nodes = unsettled.into_iter().map(|(id, seat)| (id, self.member(&id, seat)));
-        self.change(ChangeMembers::SetNodes(nodes.collect_map())).await
+        self.change(ChangeMembers::SetNodes(nodes.collect())).await
     }
 
     fn shown_by(&self, node: &NodeId) -> Option<PresentedDisk> {

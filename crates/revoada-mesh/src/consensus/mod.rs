@@ -58,7 +58,6 @@ use revoada_core::declaration::RaftPosition;
 use revoada_core::error::ErrorChain;
 use revoada_core::limits;
 use revoada_core::machine::{ClusterCommand, CommandReply, ReplicatedState};
-use revoada_core::sorting::CollectMap as _;
 use revoada_core::timestamp::milliseconds;
 use revoada_store::TrafficBytes;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -364,7 +363,7 @@ impl<R: Runtime> OpenedConsensus<R> {
                     .initial_members()
                     .iter()
                     .map(|(id, initial_member)| (*id, initial_member.name.clone()))
-                    .collect_map(),
+                    .collect(),
             ),
         };
         let keeper = CheckpointKeeper {

@@ -22,7 +22,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use parking_lot::Mutex;
 use revoada_attest::NodeId;
 use revoada_attest::planted::{Bug, is_planted};
-use revoada_core::sorting::CollectMap as _;
 use serde::{Deserialize, Serialize};
 
 use super::epochs::epoch_of;
@@ -230,7 +229,7 @@ impl VoterSeats {
             };
             (seat != member.seat).then_some((*node, seat))
         });
-        settled.collect_map()
+        settled.collect()
     }
 }
 

@@ -13,7 +13,6 @@ use openraft::errors::LinearizableReadError as ReadRefusal;
 use revoada_attest::NodeId;
 use revoada_core::error::ErrorChain;
 use revoada_core::limits;
-use revoada_core::sorting::SharedSort as _;
 
 use super::{Consensus, ProposeError};
 use crate::runtime::{Instant as _, InstantOf, Runtime, elapsed};
@@ -50,7 +49,7 @@ impl<R: Runtime> Consensus<R> {
             .filter(|(id, _)| raft.voters.contains(id) && raft.answered.get(id).is_some_and(|ago| *ago < near))
             .map(|(id, _)| *id)
             .collect();
-        successors.order_by_key(|id| raft.matched.get(id).copied());
+        successors.sort_by_key(|id| raft.matched.get(id).copied());
         let (true, Some(&best)) = (raft.leads, successors.last()) else {
             return false;
         };

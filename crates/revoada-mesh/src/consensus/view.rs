@@ -10,7 +10,6 @@ use openraft::{Instant as _, ServerState};
 use revoada_attest::NodeId;
 use revoada_core::error::ErrorChain;
 use revoada_core::machine::ReplicatedState;
-use revoada_core::sorting::CollectMap as _;
 
 use super::epochs::{epoch_of, position_of};
 use super::{Consensus, types};
@@ -93,12 +92,8 @@ impl<R: Runtime> Consensus<R> {
             learners: committed.membership().learner_ids().collect(),
             changing: joint(committed)
                 || metrics.membership_config.log_id() != metrics.committed_membership_config.log_id(),
-            matched: matched
-                .map(|(id, log)| (*id, log.map_or(0, |log| log.index)))
-                .collect_map(),
-            answered: answered
-                .filter_map(|(id, at)| Some((*id, (*at)?.elapsed())))
-                .collect_map(),
+            matched: matched.map(|(id, log)| (*id, log.map_or(0, |log| log.index))).collect(),
+            answered: answered.filter_map(|(id, at)| Some((*id, (*at)?.elapsed()))).collect(),
             quorum_answered: metrics.last_quorum_acked.map(|at| at.elapsed()),
             stopped: self
                 .epochs

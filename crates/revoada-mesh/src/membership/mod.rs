@@ -25,7 +25,6 @@ use chitchat::{ChitchatConfig, ChitchatHandle, ChitchatId, FailureDetectorConfig
 use revoada_attest::{Digest, NodeId};
 use revoada_core::limits;
 use revoada_core::roles::MemberLiveness;
-use revoada_net::task;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
@@ -133,7 +132,7 @@ impl Gossip {
             .map_err(|error| GossipError(format!("{error:#}")))?;
         let (sender, view) = watch::channel(GossipView::<Tokio>::new());
         let chitchat = Arc::new(chitchat);
-        let watcher = task::spawn(update_view(chitchat.clone(), config, (book, routes), sender));
+        let watcher = tokio::spawn(update_view(chitchat.clone(), config, (book, routes), sender));
         Ok(Self {
             chitchat,
             view,

@@ -31,7 +31,6 @@ use revoada_attest::{NodeId, NodeKey};
 use revoada_core::error::ErrorChain;
 use revoada_core::limits;
 use revoada_net::listener::{self, HandshakePlace, HandshakePlaces, StreamListener};
-use revoada_net::task::SpawnBoxed;
 use revoada_store::{TrafficBytes, TrafficCounters};
 use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
@@ -329,7 +328,7 @@ impl NodeTransport {
             let place = handshakes.take().await;
             let (tcp, address) = listener::accept(&mut listener).await;
             let HandshakePlace { place, over } = handshakes.start(place);
-            tasks.spawn_boxed(self.clone().serve_incoming(tcp, address, handlers.clone(), place, over));
+            tasks.spawn(self.clone().serve_incoming(tcp, address, handlers.clone(), place, over));
         }
     }
 }

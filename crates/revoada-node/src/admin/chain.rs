@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use revoada_attest::TrustedKeys;
 use revoada_core::limits;
-use revoada_core::sorting::CollectMap as _;
 use revoada_core::timestamp::Timestamp;
 use revoada_mesh::runtime::{Runtime, changed};
 use revoada_store::admin::{ChainHead, HistoryItem, TransitionHistory};
@@ -78,8 +77,7 @@ impl<R: Runtime> NodeAdmin<R> {
             index: peer.facts.blocks.checked_sub(1),
             head: (peer.facts.blocks > 0).then_some(peer.facts.head),
         });
-        let heads: BTreeMap<String, ChainHead> =
-            others.chain([mine]).map(|head| (head.node.clone(), head)).collect_map();
+        let heads: BTreeMap<String, ChainHead> = others.chain([mine]).map(|head| (head.node.clone(), head)).collect();
         heads.into_values().collect()
     }
 

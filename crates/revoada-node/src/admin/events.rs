@@ -9,7 +9,6 @@ use revoada_core::keyspace::space;
 use revoada_core::limits;
 use revoada_core::machine::ReplicatedState;
 use revoada_core::roles::MemberLiveness;
-use revoada_core::sorting::{CollectMap as _, SharedSort as _};
 use revoada_core::timestamp::{Timestamp, milliseconds};
 use revoada_core::untrusted::{TrustState, UntrustedRecord};
 use revoada_mesh::runtime::{Runtime, elapsed};
@@ -124,7 +123,7 @@ fn out_of_service(state: &ReplicatedState) -> BTreeMap<NodeId, OutOfServiceNode>
                 },
             ))
         });
-    out.collect_map()
+    out.collect()
 }
 
 /// Joins lists of events in order of time, and keeps the newest. Of an event that is in several lists, the first one
@@ -135,7 +134,7 @@ fn merged(lists: [Vec<ClusterEvent>; 2]) -> Vec<ClusterEvent> {
         by_id.entry(event.id.clone()).or_insert(event);
     }
     let mut events: Vec<ClusterEvent> = by_id.into_values().collect();
-    events.order_by(|a, b| (&a.time, &a.id).cmp(&(&b.time, &b.id)));
+    events.sort_by(|a, b| (&a.time, &a.id).cmp(&(&b.time, &b.id)));
     events.drain(..events.len().saturating_sub(limits::EVENTS_MAX));
     events
 }

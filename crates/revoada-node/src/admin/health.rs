@@ -7,7 +7,6 @@ use revoada_attest::NodeId;
 use revoada_core::declaration::BackendKind;
 use revoada_core::limits;
 use revoada_core::roles::MemberLiveness;
-use revoada_core::sorting::CollectMap as _;
 use revoada_core::text::byte_size;
 use revoada_core::timestamp::milliseconds;
 use revoada_mesh::runtime::Runtime;
@@ -297,7 +296,7 @@ pub(super) fn clocks_apart(now_ms: u64, mut clocks: BTreeMap<NodeId, u64>) -> BT
         .map(|(node, clock_ms)| (node, ahead(clock_ms) - middle));
     apart
         .filter(|(_, apart_ms)| apart_ms.unsigned_abs() > limits::CLOCK_SKEW_MS_MAX)
-        .collect_map()
+        .collect()
 }
 
 /// Checks that the clocks of all nodes agree.

@@ -2,7 +2,6 @@
 
 use revoada_attest::NodeId;
 use revoada_core::roles::MemberLiveness;
-use revoada_core::sorting::SharedSort as _;
 use revoada_mesh::consensus::LinearizableReadError;
 use revoada_mesh::runtime::Runtime;
 use revoada_store::Unavailable;
@@ -65,7 +64,7 @@ impl<R: Runtime> NodeAdmin<R> {
         let (view, applied) = (self.driver.view.borrow(), self.driver.consensus.view().applied);
         let peers = view.iter().filter(|(_, peer)| peer.membership == liveness);
         let mut ahead: Vec<_> = peers.filter(|(_, peer)| peer.facts.applied > applied).collect();
-        ahead.order_by_key(|(_, peer)| peer.facts.applied);
+        ahead.sort_by_key(|(_, peer)| peer.facts.applied);
         let named = ahead.into_iter().map(|(id, peer)| NamedMember {
             id: *id,
             name: peer.facts.name.clone(),

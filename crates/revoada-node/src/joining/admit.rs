@@ -12,7 +12,6 @@ use revoada_core::joining::{JoinPermit, JoinPermitChange, JoinTerms, NodeJoin};
 use revoada_core::machine::{ClusterCommand, CommandRefused, ReplicatedState};
 use revoada_core::policy::admission;
 use revoada_core::roles::{MemberLiveness, NodeLocation, NodeRecord, Roles, with_requester};
-use revoada_core::sorting::SharedSort as _;
 use revoada_core::timestamp::{Timestamp, milliseconds};
 use revoada_core::untrusted::{UntrustedChange, UntrustedNodes};
 use revoada_core::{FeatureLevel, limits};
@@ -320,7 +319,7 @@ fn contacts<R: Runtime>(driver: &RoleDriver<R>, max: usize) -> Vec<JoinContact> 
     let view = driver.view.borrow();
     let alive = view.iter().filter(|(_, peer)| peer.membership == MemberLiveness::Alive);
     let mut others: Vec<(&NodeId, SocketAddr)> = alive.map(|(id, peer)| (id, peer.address)).collect();
-    others.order_by_key(|(id, _)| (!voters.contains(*id), **id));
+    others.sort_by_key(|(id, _)| (!voters.contains(*id), **id));
     std::iter::once((&driver.me, driver.own_address()))
         .chain(others)
         .take(max)

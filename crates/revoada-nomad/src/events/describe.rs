@@ -1,6 +1,6 @@
 //! An event as JSON, and as a line of a log.
 
-use revoada_core::jobs::{NamespacedName, WorkId, WorkState};
+use revoada_scheduler::{NamespacedName, WorkId, WorkState};
 use serde_json::Value;
 
 use super::{EventSubject, WorkEvent};

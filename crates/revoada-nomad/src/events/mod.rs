@@ -9,11 +9,10 @@ mod describe;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use revoada_core::jobs::{
+use revoada_scheduler::{
     Allocation, ClientStatus, DesiredStatus, JobDeployment, JobEvaluation, JobRecord, JobVersion, NamespaceService,
     RecordChange, RecordIndexes, ServiceInstance, WorkNode, WorkState,
 };
-use revoada_net::task;
 use tokio::sync::watch;
 
 pub(crate) use describe::{JOB_TOPICS, NODE_TOPIC};
@@ -72,7 +71,7 @@ impl EventBuffer {
     pub fn start(mut states: watch::Receiver<Arc<WorkState>>) -> Self {
         let (kept, buffer) = watch::channel(KeptEvents::default());
         let mut older = Arc::clone(&states.borrow_and_update());
-        task::spawn(async move {
+        tokio::spawn(async move {
             while states.changed().await.is_ok() {
                 let newer = Arc::clone(&states.borrow_and_update());
                 let (index, events) = (newer.index(), events_between(&older, &newer));

@@ -1,6 +1,6 @@
 //! Allocations and their services.
 
-use revoada_core::jobs::{
+use revoada_scheduler::{
     AllocatedPort, Allocation, ClientStatus, JobRecord, JobType, NamespaceService, PlacementMetrics, RecordIndexes,
     TaskEvent, TaskGroup, TaskState, WorkState,
 };

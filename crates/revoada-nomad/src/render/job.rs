@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use revoada_core::jobs::{GroupDeployment, JobDeployment, JobEvaluation, JobRecord, JobVersion, PlacementMetrics};
+use revoada_scheduler::{GroupDeployment, JobDeployment, JobEvaluation, JobRecord, JobVersion, PlacementMetrics};
 use serde_json::Value;
 use serde_json::Value::Null;
 

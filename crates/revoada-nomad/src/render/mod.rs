@@ -10,7 +10,7 @@ pub(crate) use allocation::{AllocationParts, allocation, allocation_stub, servic
 pub(crate) use job::{deployment, evaluation, failed_groups, job, job_stub, summary};
 pub(crate) use node::{node, node_stub};
 
-use revoada_core::jobs::RecordIndexes;
+use revoada_scheduler::RecordIndexes;
 use serde_json::Value;
 
 /// The version of Nomad whose API this is. Its tools choose their requests by it.

@@ -1,6 +1,6 @@
 //! Nodes.
 
-use revoada_core::jobs::{NodeDrain, WorkNode, WorkNodeStatus};
+use revoada_scheduler::{NodeDrain, WorkNode, WorkNodeStatus};
 use serde_json::Value;
 use serde_json::Value::Null;
 
@@ -39,7 +39,7 @@ fn common_fields(node: &WorkNode) -> Value {
 fn node_resources(node: &WorkNode) -> Value {
     let machine = &node.fingerprint;
     let cores = u16::try_from(machine.cores).unwrap_or(u16::MAX);
-    let ports = revoada_core::jobs::limits::DYNAMIC_PORTS;
+    let ports = revoada_scheduler::limits::DYNAMIC_PORTS;
     let sized = |cpu: Value, memory_mb, disk_mb| {
         object! { Cpu: cpu, Memory: object! { MemoryMB: signed(memory_mb) }, Disk: object! { DiskMB: signed(disk_mb) } }
     };

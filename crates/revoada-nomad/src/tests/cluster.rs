@@ -9,7 +9,7 @@ use axum::extract::Request;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use http_body_util::BodyExt as _;
-use revoada_core::jobs::{DriverHealth, NodeFingerprint, WorkCommand, WorkId, WorkOutcome, WorkState};
+use revoada_scheduler::{DriverHealth, NodeFingerprint, WorkCommand, WorkId, WorkOutcome, WorkState};
 use revoada_store::MemoryKeyspace;
 use revoada_store::access::{AccessControl, AuthenticatedCaller, testing};
 use revoada_store::audit::{AuditLog, AuditTrail};

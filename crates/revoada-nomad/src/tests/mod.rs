@@ -4,7 +4,7 @@ mod cluster;
 mod permissions;
 
 use axum::http::StatusCode;
-use revoada_core::jobs::{AllocationState, ClientStatus, NodeFingerprint, ServiceInstance, WorkCommand};
+use revoada_scheduler::{AllocationState, ClientStatus, NodeFingerprint, ServiceInstance, WorkCommand};
 use serde_json::{Value, json};
 
 use self::cluster::{Fixture, NODE, job, next_line};

@@ -9,7 +9,6 @@ use std::time::Duration;
 use revoada_content::{ContentError, ImageDigest};
 use revoada_core::error::ErrorKind;
 use revoada_core::keyspace::Revision;
-use revoada_net::task;
 
 use super::client::{UpstreamHead, UpstreamRequest, UpstreamResource};
 use super::failure::UpstreamError;
@@ -171,7 +170,7 @@ impl MirrorPull {
             UpstreamResource::Manifest
         }(digest);
         let ask = async move { anonymous.ask(resource, LONG_WAIT).await.is_ok() };
-        task::spawn(self.node.stop.clone().run_until_cancelled_owned(ask));
+        tokio::spawn(self.node.stop.clone().run_until_cancelled_owned(ask));
     }
 
     fn caller_key(&self) -> CallerKey {

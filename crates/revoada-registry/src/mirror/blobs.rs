@@ -11,7 +11,6 @@ use futures::StreamExt as _;
 use parking_lot::Mutex;
 use revoada_content::{BlobInfo, BlobStream, ContentError, ImageDigest};
 use revoada_core::error::ErrorKind;
-use revoada_net::task;
 use tokio::sync::{Semaphore, mpsc, watch};
 
 use super::client::UpstreamResource;
@@ -123,7 +122,7 @@ impl MirrorPull {
         let (phase, watched) = watch::channel(DownloadPhase::Starting);
         let download = MirrorDownload::new(self.clone(), wanted, phase, client);
         let stop = self.node.stop.clone();
-        task::spawn(async move {
+        tokio::spawn(async move {
             stop.run_until_cancelled(Box::pin(download.run(stores))).await;
             drop(place);
         });

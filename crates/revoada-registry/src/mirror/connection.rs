@@ -20,7 +20,7 @@ use revoada_net::http_body::{BodyError, read_within};
 use revoada_net::http_client::{self, SentBody};
 use revoada_net::outbound_url::{OutboundHostError, absolute_url, leads_to_loopback, resolve};
 use revoada_net::tls::{ClientTls, ServerTrust, TlsRules};
-use revoada_net::{dial, handshake, task};
+use revoada_net::{dial, handshake};
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::sync::OnceCell;
@@ -174,7 +174,7 @@ impl UpstreamConnector {
                 trust: ServerTrust::System,
                 rules: TlsRules::default(),
             };
-            let config = task::spawn_blocking(move || settings.config(&[b"http/1.1"])).await;
+            let config = tokio::task::spawn_blocking(move || settings.config(&[b"http/1.1"])).await;
             let config = config.map_err(|error| UpstreamError::down(&error))?;
             config.map_err(|error| UpstreamError::Unusable(format!("{} in SSL_CERT_FILE", ErrorChain(&error))))
         };

@@ -11,7 +11,6 @@ use hyper::header::CONTENT_RANGE;
 use revoada_content::{BlobInfo, BlobWriter, ContentError, ImageDigest};
 use revoada_core::error::ErrorKind;
 use revoada_net::backoff::Backoff;
-use revoada_net::task;
 use ring::digest::{Context, SHA256};
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
@@ -145,7 +144,7 @@ impl MirrorDownload {
         let (mut hash, mut held) = (Context::new(&SHA256), Bytes::new());
         while let Some(piece) = source.next().await? {
             let hashed = piece.clone();
-            let hashing = task::spawn_blocking(move || {
+            let hashing = tokio::task::spawn_blocking(move || {
                 hash.update(&hashed);
                 hash
             });

@@ -10,7 +10,6 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use revoada_content::{ContentError, ImageDigest};
 use revoada_core::error::ErrorKind;
-use revoada_net::task;
 use ring::pbkdf2;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, Semaphore};
@@ -133,7 +132,7 @@ impl LoginHasher {
         }
         let (hashing, pair) = (hashing.clone(), credentials.pair());
         // The thread keeps the turn, because it continues when a client leaves.
-        let hashed = task::spawn_blocking(move || (hashing.hash(&pair), turn)).await;
+        let hashed = tokio::task::spawn_blocking(move || (hashing.hash(&pair), turn)).await;
         let (hash, _turn) = hashed.map_err(|_| busy())?;
         self.hashes.put(key, hash.clone());
         Ok(hash)

@@ -9,7 +9,6 @@ use bytes::Bytes;
 use futures::TryStreamExt as _;
 use hyper::header::CONTENT_TYPE;
 use revoada_content::{ContentError, ImageDigest, ImageReference, ManifestRecord};
-use revoada_net::task;
 
 use super::access::{UpstreamAudience, UpstreamGrant};
 use super::client::{UpstreamResource, digest_of};
@@ -234,7 +233,7 @@ async fn verified(
     expected: Option<ImageDigest>,
 ) -> Result<MirroredManifest, UpstreamError> {
     let hashed = bytes.clone();
-    let digest = task::spawn_blocking(move || ImageDigest::of(&hashed)).await;
+    let digest = tokio::task::spawn_blocking(move || ImageDigest::of(&hashed)).await;
     let digest = digest.map_err(|error| UpstreamError::down(&error))?;
     if let Some(expected) = expected.filter(|expected| *expected != digest) {
         let reason = format!("the manifest has the digest {digest} instead of {expected}");

@@ -20,7 +20,6 @@ use revoada_core::access::{
 };
 use revoada_core::limits::NAME_BYTES_MAX;
 use revoada_core::resource::{Resource, ResourceFormat, ResourceRef};
-use revoada_core::sorting::CollectMap as _;
 
 pub use crate::snapshot_users::SnapshotUsers;
 pub use authorized_key::{AuthorizedKey, AuthorizedKeyError};
@@ -159,7 +158,7 @@ impl AccessControl {
             name: name.clone(),
             ..ListedUser::default()
         };
-        let mut users: BTreeMap<&String, ListedUser> = names.iter().map(|name| (name, named(name))).collect_map();
+        let mut users: BTreeMap<&String, ListedUser> = names.iter().map(|name| (name, named(name))).collect();
         let documents = state.policy().documents().iter();
         for (reference, object) in documents.filter(|(reference, _)| may_list(standing, reference)) {
             match object {

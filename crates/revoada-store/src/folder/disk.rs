@@ -7,7 +7,6 @@ use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, OwnedFd};
 
-use revoada_core::sorting::SharedSort as _;
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags};
 use rustix::io::Errno;
 
@@ -99,7 +98,7 @@ impl FolderHandle {
             };
             names.push(FolderEntry { name, file_type });
         }
-        names.order_by(|one, other| one.name.cmp(&other.name));
+        names.sort_by(|one, other| one.name.cmp(&other.name));
         Ok(names)
     }
 

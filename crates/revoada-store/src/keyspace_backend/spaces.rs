@@ -24,7 +24,6 @@ use revoada_core::keyspace::{
 };
 use revoada_core::limits::{KEY_BYTES_MAX, LEASE_TTL_MS_MAX, LEASES_MAX, SNAPSHOT_PART_BYTES, VALUE_BYTES_MAX};
 use revoada_core::resource::RESOURCE_PREFIX;
-use revoada_core::sorting::SharedSort as _;
 
 use super::login_secret;
 use crate::error::StoreError;
@@ -78,7 +77,7 @@ pub(super) struct SnapshotKeyParts<'a> {
 
 impl<'a> SnapshotKeyParts<'a> {
     pub(super) fn of(view: &'a KeyspaceView, mut spaces: Vec<Bytes>, login_secret: Option<LoginSecret>) -> Self {
-        spaces.order_by(|a, b| b.cmp(a));
+        spaces.sort_by(|a, b| b.cmp(a));
         Self {
             view,
             spaces,

@@ -12,7 +12,6 @@ use revoada_client::{Failure, PathBuilder};
 use revoada_core::error::ErrorKind;
 use revoada_core::resource::ResourceRef;
 use revoada_core::text::counted;
-use revoada_net::task;
 use revoada_store::admin::kubernetes::{KUBERNETES_NODES_PATH, PodsLeft};
 use revoada_store::admin::{GrantedRoleRequest, RoleRequest};
 use serde_json::Value;
@@ -36,7 +35,7 @@ pub async fn perform(request: SessionRequest) -> Response {
         PageAction::Node(RoleRequest::Remove, _) => "/ui/".to_owned(),
         _ => action.subject_link(),
     };
-    let done = task::spawn(async move {
+    let done = tokio::spawn(async move {
         let notice = match execute(&request.calls, &action).await {
             Ok(result) => PageNotice::new(PageTone::Good, &result),
             Err(failure) => PageNotice::of(&failure),

@@ -7,7 +7,6 @@ use std::cmp::Reverse;
 use askama::Template;
 use revoada_client::Failure;
 use revoada_client::nomad_json::{fields, items, number, placement_failures, text, unplaced_groups};
-use revoada_core::sorting::SharedSort as _;
 use revoada_core::text::counted;
 use serde_json::Value;
 
@@ -61,7 +60,7 @@ pub async fn show(visit: &PageVisit) -> Result<PageView, Failure> {
         read_nomad(visit, address.path(&["allocations"])),
     )?;
     let mut stubs: Vec<&Value> = items(&all).iter().collect();
-    stubs.order_by_key(|stub| {
+    stubs.sort_by_key(|stub| {
         let has_ended = !matches!(text(&stub["ClientStatus"]), "pending" | "running");
         let name = text(&stub["Name"]);
         (

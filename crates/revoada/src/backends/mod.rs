@@ -23,7 +23,6 @@ use revoada_bridges::kube::{KubeApiServerBackend, KubeConfig};
 use revoada_bridges::nomad::{NomadConfig, NomadHttpBackend};
 use revoada_core::declaration::{BackendConfig, BackendSpec, ClusterDeclaration, FaceSpec};
 use revoada_host::{BackendFailure, BackendPlace, Backends, OpenedBackend};
-use revoada_net::task;
 use revoada_store::{FolderBackend, FolderConfig};
 use tokio::sync::Mutex;
 
@@ -113,7 +112,7 @@ async fn open(
         }
         BackendConfig::Folder { path: given } => {
             let config = FolderConfig { path: path(given) };
-            let opened = task::spawn_blocking(move || FolderBackend::open(&config)).await??;
+            let opened = tokio::task::spawn_blocking(move || FolderBackend::open(&config)).await??;
             OpenedBackend::plain(Arc::new(opened))
         }
         #[cfg(feature = "kubernetes")]

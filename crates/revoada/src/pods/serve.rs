@@ -20,7 +20,6 @@ use revoada_core::access::{AccessRequest, AccessVerb};
 use revoada_core::error::ErrorKind;
 use revoada_core::resource::ResourceRef;
 use revoada_faces::native::{Failure, NativeCaller};
-use revoada_net::task;
 use revoada_store::StoreError;
 use revoada_store::access::CallerStanding;
 use revoada_store::audit::AuditTrail;
@@ -204,7 +203,7 @@ async fn exec(
     };
     let session = containers.exec(&pod, wanted.container.as_deref(), &command, options);
     let mut session = session.await.map_err(|error| refused(&error))?;
-    task::spawn(async move {
+    tokio::spawn(async move {
         let streams = CommandStreams {
             stdin: session.stdin(),
             stdout: session.stdout(),

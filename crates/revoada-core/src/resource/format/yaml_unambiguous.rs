@@ -17,7 +17,6 @@ use super::super::refusal::ManifestFault;
 use super::yaml::{compare, read};
 use super::yaml_scalar::YamlRules;
 use super::yaml_write;
-use crate::sorting::SharedSort as _;
 
 /// The scalars of a text that the other rules read differently.
 #[derive(Debug, Default)]
@@ -43,7 +42,7 @@ impl YamlDifferences {
         if self.spelled.is_empty() && !self.others {
             return None;
         }
-        self.spelled.order_by_key(|(range, _)| range.start);
+        self.spelled.sort_by_key(|(range, _)| range.start);
         let mut alike = String::with_capacity(text.len() + self.spelled.len() * 4);
         let mut end = 0;
         for (range, spelled) in self.spelled {

@@ -11,7 +11,6 @@ use base64::Engine;
 use revoada_etcd_api::authpb;
 use revoada_etcd_api::etcdserverpb as pb;
 use revoada_etcd_api::etcdserverpb::auth_server::Auth;
-use revoada_net::task;
 use tonic::{Request, Response, Status};
 
 use super::{EtcdFace, refusal};
@@ -47,7 +46,7 @@ async fn hash(password: String, cost: u32) -> Result<String, Status> {
     if password.len() > PASSWORD_BYTES_MAX {
         return Err(Status::unknown(PASSWORD_TOO_LONG));
     }
-    let hashed = task::spawn_blocking(move || bcrypt::hash(password, cost)).await;
+    let hashed = tokio::task::spawn_blocking(move || bcrypt::hash(password, cost)).await;
     match hashed {
         Ok(Ok(hash)) => Ok(hash),
         Ok(Err(error)) => Err(Status::invalid_argument(format!(
@@ -58,7 +57,7 @@ async fn hash(password: String, cost: u32) -> Result<String, Status> {
 }
 
 async fn matches(password: String, hash: String) -> bool {
-    let compared = task::spawn_blocking(move || bcrypt::verify(password, &hash)).await;
+    let compared = tokio::task::spawn_blocking(move || bcrypt::verify(password, &hash)).await;
     matches!(compared, Ok(Ok(true)))
 }
 

@@ -21,7 +21,6 @@ use revoada_core::keyspace::{KeyRange, KeyspaceEvent, Revision};
 use revoada_core::limits::{
     ETCD_WATCH_BATCH_BYTES, ETCD_WATCH_QUEUE_BATCHES_MAX, ETCD_WATCH_QUEUE_BYTES_MAX, ETCD_WATCH_ROUND_EVENTS_MAX,
 };
-use revoada_net::task;
 use revoada_store::Keyspace;
 use tokio::sync::{Notify, watch as channel};
 
@@ -188,7 +187,7 @@ impl WatchHub {
         if !state.runs {
             state.runs = true;
             state.position = self.keyspace.view_at_hand().revision();
-            task::spawn(self.clone().run());
+            tokio::spawn(self.clone().run());
         }
         let joins = watch.after >= state.position;
         if joins {

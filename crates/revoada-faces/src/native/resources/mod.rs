@@ -16,7 +16,6 @@ use revoada_core::error::ErrorKind;
 use revoada_core::limits::{APPLY_CONTENT_BYTES_MAX, APPLY_DOCUMENTS_MAX};
 use revoada_core::resource::{ContentBudget, Resource, ResourceFormat, ResourceRef};
 use revoada_core::versions::fingerprint;
-use revoada_net::task;
 use revoada_store::access::CallerBackend;
 use revoada_store::versions::ResourceVersions;
 use revoada_store::{
@@ -301,7 +300,7 @@ async fn offload_if<T: Send + 'static>(
     if !long {
         return work();
     }
-    task::spawn_blocking(work).await.map_err(|error| {
+    tokio::task::spawn_blocking(work).await.map_err(|error| {
         Failure::because(
             ErrorKind::Unavailable,
             "nothing was changed: the request handler failed",

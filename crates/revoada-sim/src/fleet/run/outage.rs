@@ -12,7 +12,6 @@ use revoada_core::limits::CAUGHT_UP_LAG_MAX;
 use revoada_core::payloads::lacks_any;
 use revoada_core::policy::{NodeObservation, PolicyObservations, plan, survives, voters_declared};
 use revoada_core::roles::{MemberLiveness, Roles};
-use revoada_core::sorting::CollectMap as _;
 use revoada_store::admin::NodeStatus;
 
 use super::{BEGINNING_MS, Fleet, FleetEvent, FleetMachine, head, initial_member_of};
@@ -209,13 +208,13 @@ fn observations_of(cluster: RunningCluster<'_>) -> PolicyObservations {
         leader: those(|node| node.leader).next().unwrap_or(NodeId::from_bytes([0; 32])),
         chain_head: head(0),
         roles: cluster.roles.clone(),
-        membership: membership.collect_map(),
+        membership: membership.collect(),
         replication: BTreeMap::new(),
         voters: those(|node| node.voter).collect(),
         learners: those(|node| node.learner).collect(),
         membership_change_in_flight: false,
         founders: initial_members
             .map(|(id, initial_member)| (*id, initial_member_of(initial_member)))
-            .collect_map(),
+            .collect(),
     }
 }

@@ -11,7 +11,6 @@ use revoada_core::access::{AccessDocuments, AccessObject, AccessPolicy, AccessRe
 use revoada_core::keyspace::{KeyRange, Txn, TxnOp, space};
 use revoada_core::limits::{ACCESS_BYTES_MAX, ACCESS_CHANGE_ATTEMPTS_MAX, ACCESS_OBJECTS_MAX, TXN_OPS_MAX};
 use revoada_core::resource::{KindSelector, ResourceRef, stored};
-use revoada_core::sorting::CollectMap as _;
 use tokio::time::Instant;
 
 use crate::access::control::changed_at;
@@ -113,7 +112,7 @@ impl AccessControl {
             .0
             .iter()
             .map(|(reference, value)| (key_of(reference), value))
-            .collect_map();
+            .collect();
         let mut ops = vec![TxnOp::put(space::ACCESS_GENERATION, self.secret(state)?)];
         let is_object = |key: &Bytes| key.starts_with(space::ACCESS) && key != space::ACCESS_GENERATION;
         for entry in state.records.entries.iter().filter(|entry| is_object(&entry.key)) {
@@ -189,7 +188,7 @@ impl StoreBackend for BackendWithUsers {
         }
         let objects = state.objects().iter();
         let objects = objects.map(|(reference, object)| (reference.clone(), stored::encode(&object.resource)));
-        let users = SnapshotUsers(objects.collect_map());
+        let users = SnapshotUsers(objects.collect());
         users.write_with(&*self.backend, sink).await
     }
 

@@ -9,7 +9,6 @@ use revoada_core::Digest;
 use revoada_core::access::{AccessKind, AccessObject, AccessRequest, AccessVerb, OPERATOR, TokenSpec, token_digest};
 use revoada_core::limits::ACCESS_EDITS_MAX;
 use revoada_core::resource::ResourceRef;
-use revoada_core::sorting::SharedSort as _;
 
 use super::{
     CreatedToken, ListedToken, ListedTokens, NamedRoles, OperatorTokenState, TokenCreation, absent, check_name, on_all,
@@ -110,7 +109,7 @@ impl AccessControl {
         let mut items: Vec<ListedToken> = tokens_of(&state)
             .map(|(reference, spec)| self.describe_token(reference, spec))
             .collect();
-        items.order_by(|a, b| (&a.user, a.created_ms).cmp(&(&b.user, b.created_ms)));
+        items.sort_by(|a, b| (&a.user, a.created_ms).cmp(&(&b.user, b.created_ms)));
         let operator = self.operator_token_state(&state);
         Ok(ListedTokens { operator, items })
     }

@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use revoada::node::RunningNode;
 use revoada_net::backoff::Backoff;
-use revoada_net::task;
 use revoada_store::admin::QuorumState;
 
 /// The pauses between the checks of the cluster.
@@ -24,7 +23,7 @@ const START_AFTER_QUORUM: Duration = Duration::from_secs(2);
 pub fn release_when_ready(node: &RunningNode) {
     // The task must not keep the services of a stopped node alive.
     let (admin, mut pauses) = (Arc::downgrade(&node.admin), QUORUM_POLL_BACKOFF);
-    task::spawn(async move {
+    tokio::spawn(async move {
         while let Some(admin) = admin.upgrade() {
             let status = admin.status().await;
             drop(admin);

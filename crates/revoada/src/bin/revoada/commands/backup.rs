@@ -11,7 +11,6 @@ use revoada::system;
 use revoada_core::error::ErrorKind;
 use revoada_core::limits;
 use revoada_core::text::byte_size;
-use revoada_net::task;
 use serde::Serialize;
 
 use super::backend_gaps;
@@ -141,7 +140,7 @@ async fn once(context: &CommandContext, arguments: &BackupArguments, keep: usize
         })?;
     }
     let keeping = folder.clone();
-    let made = task::spawn_blocking(move || {
+    let made = tokio::task::spawn_blocking(move || {
         let backup = unfinished.finish(taken_ms)?;
         let deleted = match keep {
             usize::MAX => Ok(Vec::new()),

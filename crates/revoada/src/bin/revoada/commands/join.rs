@@ -17,7 +17,6 @@ use revoada_core::host_port::without_brackets;
 use revoada_mesh::identity::{self, load_or_create};
 use revoada_net::durable_file::FileReaders;
 use revoada_net::random::random_bytes;
-use revoada_net::task;
 use serde_json::json;
 
 use super::init::{MachineArguments, NODE_PORT, move_listener, note_reboots};
@@ -467,7 +466,8 @@ pub async fn contacts(given: &[String]) -> Result<Vec<SocketAddr>, CliError> {
     let mut contacts = Vec::new();
     for address in given {
         let with_port = with_port(address);
-        let resolved = task::spawn_blocking(move || with_port.to_socket_addrs().map(Iterator::collect::<Vec<_>>));
+        let resolved =
+            tokio::task::spawn_blocking(move || with_port.to_socket_addrs().map(Iterator::collect::<Vec<_>>));
         let failed = |error: &io::Error| {
             CliError::because(
                 ErrorKind::Invalid,

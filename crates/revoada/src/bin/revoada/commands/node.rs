@@ -16,7 +16,6 @@ use revoada_core::error::{ErrorChain, ErrorKind};
 use revoada_mesh::consensus::{CheckpointFileError, ConsensusOpenError};
 use revoada_mesh::failpoints;
 use revoada_mesh::log::LogOpenError;
-use revoada_net::task;
 use tokio_util::sync::CancellationToken;
 
 use super::interruption::Interruption;
@@ -154,7 +153,7 @@ async fn serve(config: NodeConfig, launcher: &NodeLauncher) -> CommandOutcome {
     let (stop, signalled) = (launcher.restart.child_token(), CancellationToken::new());
     let asked = [signalled.clone(), stop.clone()];
     let mut interruption = Interruption::listen_except_hangup()?;
-    task::spawn(async move {
+    tokio::spawn(async move {
         interruption.received().await;
         asked.iter().for_each(CancellationToken::cancel);
     });

@@ -8,7 +8,7 @@ use revoada::client::{Client, Endpoint};
 use revoada::node::REMOVED_FILE;
 use revoada::node::config::JobsConfig;
 use revoada_core::error::ErrorKind;
-use revoada_core::jobs::WorkId;
+use revoada_scheduler::WorkId;
 use rustix::process::Signal;
 use serde_json::json;
 use tokio::time::Instant;

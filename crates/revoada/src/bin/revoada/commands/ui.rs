@@ -11,7 +11,6 @@ use revoada_client::ui::PageTicket;
 use revoada_client::{Client, Endpoint};
 use revoada_core::error::ErrorKind;
 use revoada_core::roles::MemberLiveness;
-use revoada_core::sorting::SharedSort as _;
 use revoada_store::admin::NodeStatus;
 use serde_json::json;
 
@@ -67,7 +66,7 @@ pub async fn run(context: &CommandContext, arguments: UiArguments) -> CommandOut
             .zip(wanted)
             .is_none_or(|(node, name)| node.name == name)
     });
-    candidates.order_by_key(|one| node_of(&one.name).map_or([true; 5], drawbacks));
+    candidates.sort_by_key(|one| node_of(&one.name).map_or([true; 5], drawbacks));
     let mut first_error = None;
     for candidate in candidates.into_iter().take(NODES_ASKED_MAX) {
         match ask(candidate.endpoint).await {

@@ -8,7 +8,6 @@ use std::net::SocketAddr;
 
 use revoada::node::config::{KubernetesConfig, NodeConfig};
 use revoada_core::error::ErrorKind;
-use revoada_core::sorting::CollectMap as _;
 use revoada_core::{Digest, NodeId};
 use revoada_net::durable_file::{self, FileReaders};
 use serde::de::IgnoredAny;
@@ -48,7 +47,7 @@ fn text(text: impl Into<String>) -> NodeConfigValue {
 fn label_map(yaml: &str) -> Option<NodeConfigValue> {
     let labels: BTreeMap<String, String> = serde_saphyr::from_str(yaml).ok()?;
     let fields = labels.into_iter().map(|(key, label)| (key, text(label)));
-    Some(NodeConfigValue::Fields(fields.collect_map()))
+    Some(NodeConfigValue::Fields(fields.collect()))
 }
 
 /// A `K=V` of `--node-arg`: dots in K lead into fields of fields, V is read as YAML.
@@ -122,15 +121,12 @@ pub fn config(
         let addresses = kubernetes
             .addresses()
             .map(|(name, address)| (name.to_owned(), text(address.to_string())));
-        fields.insert(
-            "kubernetes".to_owned(),
-            NodeConfigValue::Fields(addresses.collect_map()),
-        );
+        fields.insert("kubernetes".to_owned(), NodeConfigValue::Fields(addresses.collect()));
     }
     if let Some(jobs) = &node.jobs {
         let addresses = [("listen", jobs.listen), ("shared_listen", jobs.shared_listen)].into_iter();
         let addresses = addresses.filter_map(|(name, address)| Some((name.to_owned(), text(address?.to_string()))));
-        fields.insert("jobs".to_owned(), NodeConfigValue::Fields(addresses.collect_map()));
+        fields.insert("jobs".to_owned(), NodeConfigValue::Fields(addresses.collect()));
     }
     if let Some(port) = record.registry_port {
         let port = BTreeMap::from([("port".to_owned(), NodeConfigValue::Number(port.into()))]);

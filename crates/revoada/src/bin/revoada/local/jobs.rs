@@ -9,7 +9,7 @@ use std::path::Path;
 use futures::future::join_all;
 use revoada::node::config::{JobsConfig, NodeConfig};
 use revoada_core::error::ErrorKind;
-use revoada_net::{socket_table, task};
+use revoada_net::socket_table;
 
 use super::folder::LocalClusterFolder;
 use super::ports;
@@ -63,7 +63,7 @@ pub fn served_address(folder: &LocalClusterFolder, record: &LocalClusterRecord) 
 pub async fn end_tasks(node: &Path, gently: bool) -> Result<(), CliError> {
     let folder = node.join(JobsConfig::FOLDER);
     let message = format!("cannot stop the tasks in {}", folder.display());
-    let ended = task::spawn_blocking(move || revoada_agent::kill_tasks(&folder, gently)).await;
+    let ended = tokio::task::spawn_blocking(move || revoada_agent::kill_tasks(&folder, gently)).await;
     match ended.unwrap_or_else(|error| Err(error.into())) {
         Ok(_) => Ok(()),
         Err(error) => Err(CliError::because(ErrorKind::Unavailable, message, &error)),
@@ -74,7 +74,7 @@ pub async fn end_tasks(node: &Path, gently: bool) -> Result<(), CliError> {
 pub async fn delete_volumes(node: &Path) -> Result<(), CliError> {
     let folder = node.join(JobsConfig::FOLDER);
     let message = format!("cannot delete the named volumes of the node in {}", node.display());
-    let deleted = task::spawn_blocking(move || revoada_agent::delete_volumes(&folder)).await;
+    let deleted = tokio::task::spawn_blocking(move || revoada_agent::delete_volumes(&folder)).await;
     deleted
         .unwrap_or_else(|error| Err(error.into()))
         .map_err(|error| CliError::because(ErrorKind::Unavailable, message, &error))

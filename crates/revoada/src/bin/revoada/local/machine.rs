@@ -16,7 +16,6 @@ use revoada::node::{BOOTSTRAPPED_FILE, JOINED_AT, has_lost_first_data, is_node_e
 use revoada_core::cluster_file::ClusterFile;
 use revoada_core::error::ErrorKind;
 use revoada_core::roles::MemberLiveness;
-use revoada_core::sorting::SharedSort as _;
 use revoada_core::text::shell_word;
 use revoada_mesh::identity;
 use revoada_net::durable_file::{self, FileReaders};
@@ -517,7 +516,7 @@ impl MachineFolders {
         }
         let mut entries = self.node_entries()?;
         // Without this file, the next attempt would take the cluster's `ca.crt` for the operator's.
-        entries.order_by_key(|path| path.ends_with("https.json"));
+        entries.sort_by_key(|path| path.ends_with("https.json"));
         for path in entries {
             let is_folder = fs::symlink_metadata(&path).is_ok_and(|found| found.is_dir());
             let removed = match is_folder {

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use revoada::client::login::LoginCredential;
 use revoada_core::Digest;
 use revoada_core::error::ErrorKind;
-use revoada_core::sorting::SharedSort as _;
 use revoada_net::ssh::{SshAgent, SshError, SshKeyFile, SshPublicKey, SshSigner};
 use revoada_net::tls::CertificateFiles;
 use rustix::termios::{self, LocalModes, OptionalActions};
@@ -93,7 +92,7 @@ impl SshKeySource {
                 files.push((parsed.needs_passphrase(), path, parsed.key().clone()));
             }
         }
-        files.order_by(|a, b| (a.0, &a.1).cmp(&(b.0, &b.1)));
+        files.sort_by(|a, b| (a.0, &a.1).cmp(&(b.0, &b.1)));
         for (_, file, key) in files {
             match all.iter_mut().find(|known| known.key == key) {
                 Some(known) => known.file = Some(file),

@@ -9,7 +9,6 @@ use std::time::{Duration, SystemTime};
 use revoada::client::Endpoint;
 use revoada_core::Digest;
 use revoada_core::error::ErrorKind;
-use revoada_core::sorting::CollectMap as _;
 use revoada_net::durable_file::{self, FileReaders};
 use revoada_net::tls;
 use revoada_store::access::login::LoginInfo;
@@ -143,7 +142,7 @@ impl ContextFolder {
     /// Returns the contexts that can be read, by name.
     pub fn readable(&self) -> BTreeMap<String, SavedContext> {
         let read = |name: String| self.read(&name).ok().map(|saved| (name, saved));
-        self.names().into_iter().filter_map(read).collect_map()
+        self.names().into_iter().filter_map(read).collect()
     }
 
     /// Reads a context.

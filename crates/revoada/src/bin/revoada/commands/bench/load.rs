@@ -10,7 +10,6 @@ use indicatif::{ProgressBar, ProgressStyle};
 use revoada::client::message::{GetResource, ListResources};
 use revoada::client::{ClientError, Endpoint};
 use revoada_core::timestamp::milliseconds;
-use revoada_net::task;
 use tokio::time::Instant;
 
 use super::report::{BenchCounters, BenchReport};
@@ -80,9 +79,9 @@ pub async fn run(plan: &BenchPlan, endpoint: &Endpoint) -> Result<BenchReport, C
     });
     let clients: Vec<_> = (0..plan.clients)
         .zip(connections.iter().cycle())
-        .map(|(_, connection)| task::spawn(client(Arc::clone(&shared), Arc::clone(connection))))
+        .map(|(_, connection)| tokio::spawn(client(Arc::clone(&shared), Arc::clone(connection))))
         .collect();
-    let progress = task::spawn(show(progress_bar(plan), plan.total.is_some(), counts.clone(), began));
+    let progress = tokio::spawn(show(progress_bar(plan), plan.total.is_some(), counts.clone(), began));
     for client in clients {
         if let Err(error) = client.await {
             tracing::warn!(%error, "a benchmark client failed");

@@ -8,7 +8,6 @@ use futures::StreamExt as _;
 use revoada::client::message::{LineType, WatchLine, WatchResources};
 use revoada::client::{Client, ClientError, Endpoint};
 use revoada_core::timestamp::milliseconds;
-use revoada_net::task;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -36,7 +35,7 @@ pub async fn run(plan: &BenchPlan, endpoint: &Endpoint) -> Result<BenchReport, C
     let mut watchers = Vec::new();
     for _ in 0..plan.clients {
         let (ready, is_ready) = oneshot::channel();
-        watchers.push(task::spawn(watch(
+        watchers.push(tokio::spawn(watch(
             client.clone(),
             Arc::clone(&sent),
             counts.clone(),
@@ -50,7 +49,7 @@ pub async fn run(plan: &BenchPlan, endpoint: &Endpoint) -> Result<BenchReport, C
     let interval = Duration::from_secs_f64(1.0 / plan.rate.unwrap_or(WRITES_PER_SECOND));
     let began = Instant::now();
     let bar = super::load::progress_bar(plan);
-    let bar = task::spawn(super::load::show(bar, plan.total.is_some(), counts.clone(), began));
+    let bar = tokio::spawn(super::load::show(bar, plan.total.is_some(), counts.clone(), began));
     let mut due = began;
     let seed = began_seed();
     for number in 0..plan.total.unwrap_or(u64::MAX) {

@@ -1,7 +1,6 @@
 //! `content list`: the files and the images.
 
 use revoada::client::content::{SharedFile, TaggedImage};
-use revoada_core::sorting::SharedSort as _;
 use revoada_core::text::byte_size;
 use serde_json::json;
 
@@ -13,7 +12,7 @@ use crate::output::{TableCell, TextTable, note};
 pub async fn run(context: &CommandContext) -> Result<(), CliError> {
     let listed = context.call(async |client| Ok((client.files().await?, client.images().await?)));
     let (mut files, images) = listed.await?;
-    files.order_by(|a, b| (a.names.last(), &a.added).cmp(&(b.names.last(), &b.added)));
+    files.sort_by(|a, b| (a.names.last(), &a.added).cmp(&(b.names.last(), &b.added)));
     let is_wide = context.out.is_wide();
     context.out.value(&json!({"files": files, "images": images}), || {
         if files.is_empty() && images.is_empty() {

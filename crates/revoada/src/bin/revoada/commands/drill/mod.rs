@@ -17,7 +17,6 @@ use revoada::client::message::ListResources;
 use revoada_core::TransitionKind;
 use revoada_core::error::ErrorKind;
 use revoada_core::roles::{MemberLiveness, NodeState};
-use revoada_core::sorting::CollectMap as _;
 use revoada_store::admin::{ClusterStatus, QuorumState};
 use rustix::process::Signal;
 use tokio::time::Instant;
@@ -443,7 +442,7 @@ impl RunningDrill<'_> {
             let name = item["metadata"]["name"].as_str()?;
             Some((name.to_owned(), item["data"]["name"] == name))
         });
-        Ok(found.collect_map())
+        Ok(found.collect())
     }
 }
 

@@ -3,7 +3,6 @@
 use std::fmt;
 use std::time::Duration;
 
-use revoada_core::sorting::SharedSort as _;
 use revoada_core::text::counted;
 use serde::Serialize;
 
@@ -75,7 +74,7 @@ impl DrillPercentiles {
     /// Computes them by nearest rank; zeros for no values.
     fn of(values: impl Iterator<Item = f64>) -> Self {
         let mut values: Vec<f64> = values.collect();
-        values.order_by(f64::total_cmp);
+        values.sort_by(f64::total_cmp);
         let rank = |share: f64| {
             let at = (share * values.len() as f64).ceil() as usize;
             values.get(at.saturating_sub(1)).copied().unwrap_or_default()

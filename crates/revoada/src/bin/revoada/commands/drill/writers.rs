@@ -10,7 +10,6 @@ use revoada::client::message::{ApplyDocuments, DeleteResource, Document, Target}
 use revoada::client::{ClientError, ClientOptions, Endpoint, FramedClient};
 use revoada_core::error::ErrorKind;
 use revoada_core::resource::ResourceFormat;
-use revoada_net::task;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -95,7 +94,7 @@ impl DrillWriters {
             probes: AtomicU64::new(0),
             stop: AtomicBool::new(false),
         });
-        let tasks = (0..count).map(|writer| task::spawn(write(Arc::clone(&shared), writer)));
+        let tasks = (0..count).map(|writer| tokio::spawn(write(Arc::clone(&shared), writer)));
         let tasks = Mutex::new(tasks.collect());
         Ok(Self { shared, tasks })
     }
@@ -111,7 +110,7 @@ impl DrillWriters {
         let now = Instant::now();
         acknowledged.began = Some(now);
         acknowledged.first = None;
-        task::spawn(probe(Arc::clone(&self.shared), now));
+        tokio::spawn(probe(Arc::clone(&self.shared), now));
         now
     }
 
@@ -222,7 +221,7 @@ async fn probe(shared: Arc<DrillWritersState>, began: Instant) {
             return;
         }
         let shared = Arc::clone(&shared);
-        task::spawn(async move {
+        tokio::spawn(async move {
             let name = format!(
                 "{}-p{:x}-{number}",
                 shared.run,

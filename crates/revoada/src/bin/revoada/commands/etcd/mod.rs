@@ -16,8 +16,6 @@ use std::process::ExitCode;
 
 use clap::Args;
 use revoada::{ETCD_VERSION, system};
-use revoada_core::sorting::CollectMap as _;
-use revoada_net::task;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
@@ -54,7 +52,7 @@ Examples:
 /// for failures.
 pub fn main(arguments: &[String]) -> ExitCode {
     let readable = |(name, value): (OsString, OsString)| Some((name.into_string().ok()?, value.into_string().ok()?));
-    let environment: BTreeMap<String, String> = std::env::vars_os().filter_map(readable).collect_map();
+    let environment: BTreeMap<String, String> = std::env::vars_os().filter_map(readable).collect();
     let given = match EtcdFlagValues::read(arguments, &environment) {
         Ok(given) => given,
         Err(error) => return refuse(&error),
@@ -102,7 +100,7 @@ async fn serve(
     let mut interrupt = signal(SignalKind::interrupt()).map_err(signals)?;
     let mut terminate = signal(SignalKind::terminate()).map_err(signals)?;
     let asked = stop.clone();
-    let signal_task = task::spawn(async move {
+    let signal_task = tokio::spawn(async move {
         let signal = tokio::select! {
             _ = interrupt.recv() => rustix::process::Signal::INT,
             _ = terminate.recv() => rustix::process::Signal::TERM,

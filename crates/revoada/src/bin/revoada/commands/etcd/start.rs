@@ -19,7 +19,6 @@ use revoada_core::topology::{AsAsked, TopologyStrategy};
 use revoada_mesh::identity::{self, KeyFileError};
 use revoada_net::durable_file::{self, FileReaders};
 use revoada_net::random::random_bytes;
-use revoada_net::task;
 use tokio_util::sync::CancellationToken;
 
 use super::flags::FlagError;
@@ -127,7 +126,7 @@ pub async fn run(settings: &EtcdServerSettings, stop: &CancellationToken) -> Res
     );
     let removed = CancellationToken::new();
     let asking = ask_standing(pins.clone(), key.clone(), introductions.clone(), removed.clone());
-    let mut asking = task::spawn(stop.clone().run_until_cancelled_owned(asking));
+    let mut asking = tokio::spawn(stop.clone().run_until_cancelled_owned(asking));
     // The members that --force-new-cluster has left out may be a majority, and would elect a leader of their own.
     drop(tokio::time::timeout(STANDING_WAIT_MAX, &mut asking).await);
     if removed.is_cancelled() {
@@ -140,7 +139,7 @@ pub async fn run(settings: &EtcdServerSettings, stop: &CancellationToken) -> Res
         return Ok(MemberExit::Asked);
     };
     let served = stop.child_token();
-    let announcing = task::spawn(announce(settings.clone(), ready, served.clone()));
+    let announcing = tokio::spawn(announce(settings.clone(), ready, served.clone()));
     let node = node::ClusterNode::prepare(options)?;
     let ends = CancellationToken::new();
     let until = async {

@@ -4,9 +4,8 @@ use clap::Args;
 use revoada::client::nomad::{NomadReply, NomadRequest};
 use revoada::client::nomad_json::{items, number, text};
 use revoada_core::error::ErrorKind;
-use revoada_core::jobs::DEFAULT_NAMESPACE;
-use revoada_core::sorting::SharedSort as _;
 use revoada_core::text::shell_word;
+use revoada_scheduler::DEFAULT_NAMESPACE;
 use serde_json::Value;
 
 use super::runners::WorkRunners;
@@ -127,7 +126,7 @@ pub fn has_ended(allocation: &Value) -> bool {
 /// no such allocation, if it failed or if nothing should run.
 pub fn current(allocations: &Value) -> Vec<&Value> {
     let mut all: Vec<&Value> = items(allocations).iter().collect();
-    all.order_by_key(|one| std::cmp::Reverse(number(&one["CreateIndex"])));
+    all.sort_by_key(|one| std::cmp::Reverse(number(&one["CreateIndex"])));
     let is_wanted = |one: &Value| one["DesiredStatus"] == "run" && text(&one["NextAllocation"]).is_empty();
     let mut chosen: Vec<&Value> = all.iter().copied().filter(|one| is_wanted(one)).collect();
     let is_stopped = chosen.is_empty();
@@ -137,7 +136,7 @@ pub fn current(allocations: &Value) -> Vec<&Value> {
             chosen.push(one);
         }
     }
-    chosen.order_by_key(|one| (text(&one["TaskGroup"]), text(&one["Name"]).len(), text(&one["Name"])));
+    chosen.sort_by_key(|one| (text(&one["TaskGroup"]), text(&one["Name"]).len(), text(&one["Name"])));
     chosen
 }
 

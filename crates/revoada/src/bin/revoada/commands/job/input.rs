@@ -5,11 +5,10 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use revoada::client::nomad_json::text;
-use revoada_core::jobs::StringMap;
 use revoada_core::resource::{Resource, hcl_blocks};
-use revoada_core::sorting::CollectMap as _;
 use revoada_jobspec::compose::{ComposeFolder, ComposeInput, compose_job_name, translate_compose};
 use revoada_jobspec::{InvalidJob, JobFileVariables, JobTarget, admit_job, parse_job_file};
+use revoada_scheduler::StringMap;
 use serde_json::{Value, json};
 
 use super::api::{self, KIND, NamedJob};
@@ -99,7 +98,7 @@ fn environment() -> StringMap {
     let variables = std::env::vars_os();
     variables
         .filter_map(|(key, value)| key.into_string().ok().zip(value.into_string().ok()))
-        .collect_map()
+        .collect()
 }
 
 impl ComposeDocument {
@@ -200,7 +199,7 @@ fn job_of(resource: &Resource) -> Result<(Value, Value), CliError> {
     let names = declared.filter_map(|block| block.labels.as_ref()?.first());
     let given = names.filter_map(|name| Some(((*name).to_owned(), std::env::var(format!("NOMAD_VAR_{name}")).ok()?)));
     let variables = JobFileVariables {
-        flags: given.collect_map(),
+        flags: given.collect(),
         ..JobFileVariables::default()
     };
     let job = parse_job_file(source, &variables).map_err(|invalid| cannot_run(&described(resource), invalid))?;

@@ -319,7 +319,7 @@ async fn restart(context: &CommandContext, job: &NamedJob, group: Option<&str>, 
 
 /// Returns the id of a node, or else its name: the server knows a removed node by the data that it has.
 async fn node_id(context: &CommandContext, node: &str) -> Result<String, CliError> {
-    if node.parse::<revoada_core::jobs::WorkId>().is_ok() {
+    if node.parse::<revoada_scheduler::WorkId>().is_ok() {
         return Ok(node.to_owned());
     }
     let nodes = api::call(context, &NomadRequest::get(&["nodes"])).await?.body;

@@ -3,8 +3,8 @@
 use revoada::client::nomad::NomadRequest;
 use revoada::client::nomad_json::{fields, items, number, text, unplaced_groups};
 use revoada_core::host_port::HostAndPort;
-use revoada_core::jobs::JobDocument;
 use revoada_core::timestamp::Timestamp;
+use revoada_scheduler::JobDocument;
 use serde_json::{Value, json};
 
 use super::api::{self, NamedJob, if_found, short_id};

@@ -6,8 +6,8 @@ use revoada::client::message::AppliedResource;
 use revoada::client::nomad::NomadRequest;
 use revoada::client::nomad_json::{fields, items, number, text};
 use revoada_core::error::ErrorKind;
-use revoada_core::jobs::META_GROUP_NAMES;
 use revoada_jobspec::compose::secrets_path;
+use revoada_scheduler::META_GROUP_NAMES;
 use revoada_store::ApplyAction;
 use serde_json::{Value, json};
 

@@ -12,7 +12,6 @@ use revoada_core::declaration::FaceKind;
 use revoada_core::error::ErrorKind;
 use revoada_core::keyspace::FIRST_REVISION;
 use revoada_core::text::counted;
-use revoada_net::task;
 
 use super::progress::MigrationProgress;
 use super::{KeyMigrationPlan, KeyMigrationResult, MigrateArguments, left_behind, must_know};
@@ -132,7 +131,7 @@ fn unusable(path: &Path, error: &FileError) -> CliError {
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, FileError> + Send + 'static,
 ) -> Result<T, FileError> {
-    let done = task::spawn_blocking(work).await;
+    let done = tokio::task::spawn_blocking(work).await;
     done.unwrap_or_else(|error| {
         let source = std::io::Error::other(error);
         Err(FileError::Read { at: 0, source })

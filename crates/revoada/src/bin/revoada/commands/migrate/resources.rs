@@ -15,7 +15,6 @@ use futures::future::LocalBoxFuture;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use revoada_core::error::ErrorKind;
 use revoada_core::resource::{Resource, ResourceRef};
-use revoada_core::sorting::{CollectMap as _, SharedSort as _};
 use revoada_store::ApplyAction;
 use serde::Serialize;
 
@@ -375,7 +374,7 @@ async fn put(
             answers.extend(some);
         }
     }
-    answers.refused.order_by(|a, b| a.reference.cmp(&b.reference));
+    answers.refused.sort_by(|a, b| a.reference.cmp(&b.reference));
     Ok(answers)
 }
 
@@ -390,7 +389,7 @@ fn put_batch<'a>(
             Ok(applied) => {
                 let asked = batch.iter().map(|resource| resource.reference.clone());
                 return Ok(TargetAnswers {
-                    applied: asked.zip(applied).collect_map(),
+                    applied: asked.zip(applied).collect(),
                     refused: Vec::new(),
                 });
             }

@@ -1,0 +1,27 @@
+//! Jobs, and the scheduler that places them on nodes.
+//!
+//! All of it is one pure state machine, [`WorkState`]. The leader executes [`WorkCommand`]s, lets the scheduler compare what
+//! jobs ask for with what is allocated ([`WorkState::settle`]), and commits the records that changed. The terms and the
+//! behaviour are Nomad's, so that its users and tools recognize them. Rejected: Nomad's queue of evaluations with optimistic
+//! workers. One plan for a thousand nodes takes milliseconds, and a single writer has no conflicts to resolve.
+//!
+//! Like `revoada-core`, this crate awaits nothing, reads no clock and draws no random number: time is an argument.
+
+#![warn(clippy::unwrap_used)]
+
+mod agent;
+mod command;
+mod id;
+pub mod limits;
+mod records;
+mod scheduler;
+mod spec;
+mod state;
+
+pub use agent::*;
+pub use command::*;
+pub use id::*;
+pub use records::*;
+pub use scheduler::*;
+pub use spec::*;
+pub use state::*;

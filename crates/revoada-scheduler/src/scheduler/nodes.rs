@@ -1,0 +1,250 @@
+//! Nodes: their registration, their liveness, and the allocations that are lost with them.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::evaluations::EvaluationCause;
+use super::instances::{LOST, MIGRATED};
+use super::ranking::NodeRanking;
+use super::sanitize::{bounded_fingerprint, bounded_text};
+use crate::{
+    Allocation, ClientStatus, DesiredStatus, NamespacedName, NodeFingerprint, WorkId, WorkNode, WorkNodeEvent,
+    WorkNodeStatus, WorkOutcome, WorkRefused, WorkState, limits,
+};
+
+impl WorkNode {
+    pub(super) const fn is_eligible(&self) -> bool {
+        !self.ineligible && !self.cordoned && self.drain.is_none()
+    }
+
+    /// Returns true if it takes new allocations.
+    pub(super) fn is_open(&self) -> bool {
+        self.status == WorkNodeStatus::Ready && self.is_eligible()
+    }
+
+    pub(super) fn add_event(&mut self, subsystem: &str, message: &str, time_ns: u64) {
+        self.events
+            .drain(..self.events.len().saturating_sub(limits::NODE_EVENTS_KEPT - 1));
+        self.events.push(WorkNodeEvent {
+            subsystem: subsystem.to_owned(),
+            message: message.to_owned(),
+            time_ns,
+        });
+    }
+
+    fn change_status(&mut self, status: WorkNodeStatus, now_ns: u64) {
+        if self.status != status {
+            (self.status, self.status_ns) = (status, now_ns);
+            self.purged &= status == WorkNodeStatus::Down;
+            let message = match status {
+                WorkNodeStatus::Ready => "Node reregistered by heartbeat",
+                WorkNodeStatus::Disconnected => "Node disconnected",
+                WorkNodeStatus::Down => "Node heartbeat missed",
+            };
+            self.add_event("Cluster", message, now_ns);
+        }
+    }
+}
+
+impl WorkState {
+    pub(super) fn node_for(&self, id: WorkId) -> Result<WorkNode, WorkRefused> {
+        let node = self.get::<WorkNode>(&id).map(|node| (**node).clone());
+        node.ok_or_else(|| WorkRefused::NotFound("node not found".to_owned()))
+    }
+
+    /// Writes a node, and marks the jobs that may fit now, or have to report another reason why they do not.
+    pub(super) fn write_node(&mut self, node: WorkNode) {
+        let (id, is_open, is_draining) = (node.id, node.is_open(), node.sheds_allocations());
+        if node.drain.is_some() {
+            self.memory.marked_drains.insert(id);
+        }
+        let has_moved = self
+            .get::<WorkNode>(&id)
+            .is_some_and(|old| old.fingerprint.address != node.fingerprint.address);
+        let held: Vec<Arc<Allocation>> = self
+            .allocations_of_node(id)
+            .take_while(|_| has_moved)
+            .cloned()
+            .collect();
+        held.iter().for_each(|allocation| self.account(allocation, false));
+        let has_changed = self.put(node);
+        held.iter().for_each(|allocation| self.account(allocation, true));
+        if !has_changed {
+            return;
+        }
+        if is_draining {
+            self.memory.draining.insert(id);
+        } else {
+            self.memory.draining.remove(&id);
+        }
+        self.memory.mark_blocked();
+        for job in self.memory.system_jobs.clone().iter().filter(|_| is_open) {
+            self.memory.mark(job, EvaluationCause::node_update(id));
+        }
+    }
+
+    fn jobs_on(&self, node: WorkId) -> BTreeSet<NamespacedName> {
+        let allocations = self
+            .allocations_of_node(node)
+            .filter(|one| one.may_run() || one.desired == DesiredStatus::Run);
+        allocations.map(|allocation| allocation.job.clone()).collect()
+    }
+
+    pub(super) fn mark_jobs_on(&mut self, node: WorkId, cause: EvaluationCause) {
+        for job in self.jobs_on(node) {
+            self.memory.mark(&job, cause);
+        }
+    }
+
+    pub(super) fn register_node(&mut self, id: WorkId, name: &str, trusted: bool, fingerprint: NodeFingerprint) {
+        let now_ns = self.now_ns();
+        let mut node = self.node_for(id).unwrap_or_else(|_| {
+            let mut node = WorkNode {
+                id,
+                status_ns: now_ns,
+                ..WorkNode::default()
+            };
+            node.add_event("Cluster", "Node registered", now_ns);
+            node
+        });
+        let loses_trust = node.trusted && !trusted;
+        node.change_status(WorkNodeStatus::Ready, now_ns);
+        self.write_node(WorkNode {
+            name: bounded_text(name, limits::REPORTED_TEXT_BYTES_MAX),
+            trusted,
+            fingerprint: bounded_fingerprint(fingerprint),
+            ..node
+        });
+        if loses_trust {
+            self.evict_infeasible(id);
+        }
+    }
+
+    /// Moves the allocations whose constraints a node no longer meets.
+    fn evict_infeasible(&mut self, node: WorkId) {
+        for allocation in self
+            .allocations_of_node(node)
+            .filter(|one| one.is_live())
+            .cloned()
+            .collect::<Vec<_>>()
+        {
+            let version = self.version_of(&allocation).cloned().unwrap_or_default();
+            let position = version
+                .job
+                .task_groups
+                .iter()
+                .position(|group| group.name == allocation.group);
+            if position.is_some_and(|position| !NodeRanking::new(self, version, position).keeps(node)) {
+                self.stop_allocation(&allocation, MIGRATED);
+                self.memory.mark(&allocation.job, EvaluationCause::node_update(node));
+            }
+        }
+    }
+
+    pub(super) fn set_node_status(&mut self, id: WorkId, status: WorkNodeStatus) -> Result<(), WorkRefused> {
+        let mut node = self.node_for(id)?;
+        if node.status == status {
+            return Ok(());
+        }
+        node.change_status(status, self.now_ns());
+        self.write_node(node);
+        if status == WorkNodeStatus::Down {
+            let present = self
+                .allocations_of_node(id)
+                .filter(|one| !one.state.status.is_terminal());
+            for allocation in present.cloned().collect::<Vec<_>>() {
+                let lost = self.change_allocation(&allocation, mark_lost);
+                self.update_claim_at_end(&lost);
+                self.memory.mark(&lost.job, EvaluationCause::node_update(id));
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn fence_node(&mut self, id: WorkId) -> Result<(), WorkRefused> {
+        self.set_node_status(id, WorkNodeStatus::Down)?;
+        for allocation in self
+            .allocations_of_node(id)
+            .filter(|one| one.may_run())
+            .cloned()
+            .collect::<Vec<_>>()
+        {
+            self.fence_allocation(&allocation);
+        }
+        Ok(())
+    }
+
+    /// Records that a lost exclusive allocation has ended.
+    pub(super) fn fence_allocation(&mut self, allocation: &Allocation) {
+        self.change_allocation(allocation, |allocation| allocation.fenced = true);
+        self.memory
+            .mark(&allocation.job, EvaluationCause::node_update(allocation.node));
+        if self.get::<WorkNode>(&allocation.node).is_some_and(|node| node.purged) {
+            self.forget_node_if_idle(allocation.node);
+        }
+    }
+
+    pub(super) fn purge_node(&mut self, id: WorkId) -> Result<(), WorkRefused> {
+        self.set_node_status(id, WorkNodeStatus::Down)?;
+        let node = self.node_for(id)?;
+        self.put(WorkNode { purged: true, ..node });
+        self.forget_node_if_idle(id);
+        Ok(())
+    }
+
+    pub(super) fn forget_node_if_idle(&mut self, id: WorkId) {
+        if !self.allocations_of_node(id).any(|allocation| allocation.may_run()) {
+            self.remove::<WorkNode>(&id);
+            self.memory.draining.remove(&id);
+            self.memory.mark_blocked();
+            self.mark_jobs_on(id, EvaluationCause::node_update(id));
+        }
+    }
+
+    pub(super) fn set_eligible(&mut self, id: WorkId, eligible: bool) -> Result<(), WorkRefused> {
+        let mut node = self.node_for(id)?;
+        if eligible && (node.drain.is_some() || node.cordoned) {
+            let condition = if node.cordoned {
+                "the cluster has marked it out of service"
+            } else {
+                "it is draining"
+            };
+            let message = format!("can not set node's scheduling eligibility to eligible while {condition}");
+            return Err(WorkRefused::Invalid(message));
+        }
+        if node.ineligible == eligible {
+            node.ineligible = !eligible;
+            let word = if eligible { "eligible" } else { "ineligible" };
+            node.add_event(
+                "Cluster",
+                &format!("Node marked as {word} for scheduling"),
+                self.now_ns(),
+            );
+            self.write_node(node);
+        }
+        Ok(())
+    }
+
+    pub(super) fn evaluate_node(&mut self, id: WorkId) -> Result<WorkOutcome, WorkRefused> {
+        self.node_for(id)?;
+        let mut jobs = self.jobs_on(id);
+        jobs.extend(self.memory.system_jobs.iter().cloned());
+        Ok(WorkOutcome {
+            evaluations: jobs
+                .iter()
+                .map(|job| self.request_evaluation(job, EvaluationCause::node_update(id)))
+                .collect(),
+            ..WorkOutcome::default()
+        })
+    }
+}
+
+pub(super) fn mark_lost(allocation: &mut Allocation) {
+    if allocation.desired == DesiredStatus::Run {
+        allocation.desired = DesiredStatus::Stop;
+        allocation.desired_description = LOST.to_owned();
+    }
+    allocation.state.status = ClientStatus::Lost;
+    allocation.state.services.clear();
+    allocation.state.ready = false;
+}

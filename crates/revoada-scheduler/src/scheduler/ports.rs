@@ -1,0 +1,120 @@
+//! The ports that allocations hold.
+//!
+//! Ports belong to a machine, which its address stands for. Rejected: ports by node, as in Nomad. The nodes of `revoada up`
+//! share one machine, and would all bind the same port.
+
+use imbl::OrdMap;
+
+use crate::{AllocatedPort, Allocation, DesiredStatus, PortRequest, TaskGroup, WorkId, WorkState, limits};
+
+const ALL_ADDRESSES: &str = "0.0.0.0";
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct PortHolder {
+    allocation: WorkId,
+    host_ip: String,
+    is_leaving: bool,
+}
+
+/// The holders of ports, by a machine's address and the port's number.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(super) struct PortTable(OrdMap<String, OrdMap<u16, Vec<PortHolder>>>);
+
+impl PortTable {
+    pub fn account(&mut self, address: &str, allocation: &Allocation, is_added: bool) {
+        if allocation.ports.is_empty() {
+            return;
+        }
+        let machine = self.0.entry(address.to_owned()).or_default();
+        for port in &allocation.ports {
+            let holders = machine.entry(port.value).or_default();
+            if is_added {
+                holders.push(PortHolder {
+                    allocation: allocation.id,
+                    host_ip: port.host_ip.clone(),
+                    is_leaving: allocation.desired == DesiredStatus::Stop,
+                });
+                holders.sort();
+            } else {
+                holders.retain(|holder| holder.allocation != allocation.id);
+            }
+            if holders.is_empty() {
+                machine.remove(&port.value);
+            }
+        }
+        if machine.is_empty() {
+            self.0.remove(address);
+        }
+    }
+
+    /// Returns true if a static port is taken. `counts` gets each holder, and true if it was asked to stop.
+    pub fn is_taken(&self, address: &str, port: &PortRequest, counts: &dyn Fn(WorkId, bool) -> bool) -> bool {
+        let wanted = host_ip(address, port);
+        let holders = self.0.get(address).and_then(|machine| machine.get(&port.value));
+        holders.into_iter().flatten().any(|holder| {
+            let overlaps = holder.host_ip == wanted || holder.host_ip == ALL_ADDRESSES || wanted == ALL_ADDRESSES;
+            overlaps && counts(holder.allocation, holder.is_leaving)
+        })
+    }
+
+    /// Returns true if the dynamic range has room for all of `ports`.
+    pub fn has_dynamic_room(&self, address: &str, ports: &[PortRequest]) -> bool {
+        let fits = |taken: usize| taken + ports.len() <= limits::DYNAMIC_PORTS.len();
+        let fits_machine =
+            |machine: &OrdMap<u16, _>| fits(machine.len()) || fits(machine.range(limits::DYNAMIC_PORTS).count());
+        ports.iter().all(|port| port.value != 0) || self.0.get(address).map_or(fits(0), fits_machine)
+    }
+}
+
+fn host_ip<'a>(address: &'a str, port: &PortRequest) -> &'a str {
+    match port.host_network.as_str() {
+        "loopback" => "127.0.0.1",
+        "all" => ALL_ADDRESSES,
+        _ => address,
+    }
+}
+
+/// Returns the ports of a group and of its tasks, static ones first.
+pub(super) fn ports_of(group: &TaskGroup) -> Vec<PortRequest> {
+    let of_tasks = group.tasks.iter().flat_map(|task| &task.resources.networks);
+    let networks = group.networks.iter().chain(of_tasks);
+    let fixed = networks
+        .clone()
+        .flat_map(|network| network.reserved_ports.iter().cloned());
+    let dynamic = networks.flat_map(|network| &network.dynamic_ports);
+    let dynamic = dynamic.map(|port| PortRequest {
+        value: 0,
+        ..port.clone()
+    });
+    fixed.chain(dynamic).collect()
+}
+
+impl WorkState {
+    /// Gives each port its number. The machine has to have room for them.
+    pub(super) fn assign_ports(&mut self, address: &str, requests: &[PortRequest]) -> Vec<AllocatedPort> {
+        let mut ports: Vec<AllocatedPort> = Vec::with_capacity(requests.len());
+        for request in requests {
+            let value = match request.value {
+                0 => self.draw_port(address, &ports),
+                value => value,
+            };
+            ports.push(AllocatedPort {
+                label: request.label.clone(),
+                value,
+                to: u16::try_from(request.to).unwrap_or(0),
+                host_ip: host_ip(address, request).to_owned(),
+            });
+        }
+        ports
+    }
+
+    fn draw_port(&mut self, address: &str, own: &[AllocatedPort]) -> u16 {
+        let (first, last) = (*limits::DYNAMIC_PORTS.start(), *limits::DYNAMIC_PORTS.end());
+        let start = first + (self.draw().0 % limits::DYNAMIC_PORTS.len() as u128) as u16;
+        let machine = self.memory.sums.ports.0.get(address);
+        let is_free = |value: &u16| {
+            machine.is_none_or(|machine| !machine.contains_key(value)) && own.iter().all(|port| port.value != *value)
+        };
+        (start..=last).chain(first..start).find(is_free).unwrap_or(start)
+    }
+}

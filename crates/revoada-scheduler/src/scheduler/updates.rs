@@ -1,0 +1,46 @@
+//! The changes of a job that a running allocation can follow, and those that need a new one.
+
+use crate::{JobSpec, META_RESTART, TaskGroup, TaskSpec};
+
+/// Returns true if running allocations of a group have to be replaced to get from one version of a job to another.
+pub fn needs_new_allocations(old: &JobSpec, new: &JobSpec, group: &str) -> bool {
+    let (Some(before), Some(after)) = (old.group(group), new.group(group)) else {
+        return true;
+    };
+    let is_kept = |task: &TaskSpec| after.tasks.iter().any(|other| runs_the_same(task, other));
+    old.meta != new.meta
+        || old.affinities != new.affinities
+        || old.spreads != new.spreads
+        || before.meta != after.meta
+        || before.affinities != after.affinities
+        || before.spreads != after.spreads
+        || before.ephemeral_disk != after.ephemeral_disk
+        || before.networks != after.networks
+        || before.volumes != after.volumes
+        || before.tasks.len() != after.tasks.len()
+        || !before.tasks.iter().all(is_kept)
+}
+
+fn runs_the_same(before: &TaskSpec, after: &TaskSpec) -> bool {
+    before.name == after.name
+        && before.driver == after.driver
+        && before.user == after.user
+        && before.config == after.config
+        && before.env == after.env
+        && before.meta == after.meta
+        && before.affinities == after.affinities
+        && before.resources == after.resources
+        && before.lifecycle == after.lifecycle
+        && before.artifacts == after.artifacts
+        && before.templates == after.templates
+        && before.volume_mounts == after.volume_mounts
+        && before.dispatch_payload == after.dispatch_payload
+}
+
+/// Returns true if [`META_RESTART`] lets all main tasks of a group end, so that its allocations are not replaced then.
+pub(super) fn may_end(group: &TaskGroup) -> bool {
+    group.tasks.iter().filter(|task| task.lifecycle.is_none()).all(|task| {
+        let rule = task.meta.get(META_RESTART).or_else(|| group.meta.get(META_RESTART));
+        rule.is_some_and(|rule| rule == "on-failure" || rule == "never")
+    })
+}
