@@ -31,6 +31,10 @@ use super::tree::{DocumentTree, quoted};
 use crate::error::ErrorKind;
 use crate::limits::{DECLARATION_BYTES_MAX, DOCUMENT_DEPTH_MAX};
 
+/// The stack on which HCL is parsed. The parser is recursive, and without optimization its deepest nesting needs more than
+/// the 2 MiB of a caller's thread. Only the pages that it touches take memory.
+const HCL_STACK_BYTES: usize = 32 << 20;
+
 /// The formats in which a declaration is given and rendered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
@@ -197,8 +201,11 @@ fn yaml(text: &str) -> Result<Vec<DocumentTree>, DeclarationSyntaxError> {
 }
 
 fn hcl(text: &str) -> Result<DocumentTree, DeclarationSyntaxError> {
-    let body = hcl::parse(text).map_err(|error| DeclarationSyntaxError::malformed(DeclarationFormat::Hcl, error))?;
-    body_tree(body, 1).map_err(|refused| DeclarationSyntaxError::malformed(DeclarationFormat::Hcl, refused))
+    stacker::maybe_grow(HCL_STACK_BYTES, HCL_STACK_BYTES, || {
+        let body =
+            hcl::parse(text).map_err(|error| DeclarationSyntaxError::malformed(DeclarationFormat::Hcl, error))?;
+        body_tree(body, 1).map_err(|refused| DeclarationSyntaxError::malformed(DeclarationFormat::Hcl, refused))
+    })
 }
 
 fn body_tree(body: Body, depth: usize) -> Result<DocumentTree, String> {

@@ -259,3 +259,18 @@ fn an_invalid_declaration_is_distinguished_from_a_resource() {
     let read = check(framed.as_bytes(), Some(DeclarationFormat::Yaml)).unwrap();
     assert_eq!(read.into_result().unwrap(), validated(&base()));
 }
+
+/// This workspace optimizes the parser even in tests, and a library user's debug build does not. The small stack makes up for
+/// the smaller frames.
+#[test]
+#[allow(clippy::disallowed_types, reason = "the test needs a thread with a small stack")]
+fn the_deepest_hcl_does_not_overflow_the_stack_of_its_caller() {
+    let parse = || {
+        for open in ["[", "(", "{b=", "f(", "\"${"] {
+            let refusal = refused(format!("a = {}", open.repeat(1_000)).as_bytes(), DeclarationFormat::Hcl);
+            assert!(refusal.contains("nesting depth"), "{open}: {refusal}");
+        }
+    };
+    let caller = std::thread::Builder::new().stack_size(64 << 10).spawn(parse);
+    caller.unwrap().join().unwrap();
+}
