@@ -5,6 +5,7 @@
 //! the command that prints. Rejected: a JSON value built by hand at each of the three.
 
 pub mod declaring;
+pub mod departure;
 mod events;
 pub mod https;
 pub mod joining;
@@ -22,6 +23,7 @@ use revoada_core::{Digest, NodeId, Role, TransitionKind};
 use serde::{Deserialize, Serialize};
 
 use self::declaring::{DeclarationRequest, PlannedDeclaration};
+use self::departure::{Departure, DepartureProgress};
 use self::joining::{JoinPermitList, JoinPermitRequest, PermittedJoin};
 use self::untrusted::{RevokedWithNodes, TrustedNode, UntrustedNodeStatus};
 pub use events::{ClusterEvent, ClusterEventKind, ClusterEvents};
@@ -504,6 +506,9 @@ pub trait ClusterAdmin: Send + Sync {
     /// Requests a change of a node's role. Returns when the change is committed; with `wait` when it is done and the
     /// cluster has its declared topology again, or cannot reach it. A request for the present state is granted, and
     /// nothing is committed for it. Dropping the future after the request was sent leaves the outcome unknown.
+    ///
+    /// A drain is a [`Departure::DrainKeepingPods`], and a removal a [`Departure::Remove`]. Both wait for their blockers
+    /// for a few seconds, with `wait` for two minutes, and are then refused.
     async fn role_wish(
         &self,
         node: &str,
@@ -520,6 +525,19 @@ pub trait ClusterAdmin: Send + Sync {
         wait: bool,
     ) -> Result<GrantedRoleRequest, AdminError> {
         self.role_wish(node, role_request, wait).await
+    }
+
+    /// Drains or removes a node for `user`, or returns at once what that has to wait for. `wait` is as in
+    /// [`Self::role_wish`].
+    async fn depart(
+        &self,
+        user: &str,
+        node: &str,
+        departure: Departure,
+        wait: bool,
+    ) -> Result<DepartureProgress, AdminError> {
+        let granted = self.role_wish_as(user, node, departure.role_request(), wait).await?;
+        Ok(DepartureProgress::Granted(granted))
     }
 
     /// Returns a page of a node's audit log.
