@@ -49,6 +49,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
 pub use self::reader::answer_record_read;
+pub use last_copies::LastCopiesCount;
 
 use self::limits::{COLLECTION_PAUSE_MAX, COLLECTION_PAUSE_MIN, FILE_UPLOADS_MAX, RETENTION_PARTS};
 use self::record::ContentChange;
@@ -183,8 +184,20 @@ impl ContentService {
         expected: Revision,
         value: Option<Bytes>,
     ) -> Result<bool, ContentError> {
+        self.replace_record_if(name, value, &[(name, expected)]).await
+    }
+
+    /// Replaces or deletes such a record if each of the `expected` records has the revision given with its name.
+    pub async fn replace_record_if(
+        &self,
+        name: &str,
+        value: Option<Bytes>,
+        expected: &[(&str, Revision)],
+    ) -> Result<bool, ContentError> {
         let mut change = ContentChange::default();
-        change.expect(keys::side(name), expected);
+        for (name, revision) in expected {
+            change.expect(keys::side(name), *revision);
+        }
         change.push(match value {
             // A slice of a larger buffer would keep all of that alive.
             Some(value) => TxnOp::put(keys::side(name), Bytes::copy_from_slice(&value)),

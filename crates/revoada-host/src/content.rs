@@ -1,66 +1,218 @@
-//! The images and files of a node: what the node's lifecycle needs of them.
-//!
-//! A build without the feature `content` has the same functions, and compiles neither the transfers nor the registry.
+//! The images and files of a trusted node, and its registry, as a subsystem.
 
-#[cfg(not(feature = "content"))]
-mod absent;
-#[cfg(feature = "content")]
 mod containerd;
-#[cfg(feature = "content")]
-mod health;
-#[cfg(feature = "content")]
 mod image_names;
-#[cfg(feature = "content")]
 mod listener;
-#[cfg(feature = "content")]
 mod login;
-#[cfg(feature = "content")]
 mod needs;
-#[cfg(feature = "content")]
 mod peers;
-#[cfg(feature = "content")]
-mod present;
-#[cfg(feature = "content")]
-mod reads;
-#[cfg(all(feature = "content", feature = "jobs"))]
+#[cfg(feature = "jobs")]
 mod untrusted;
 
+use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
-use revoada_core::cluster_file::ClusterFile;
-use revoada_mesh::membership::GossipView;
-use revoada_node::member::ClusterMember;
-use revoada_store::access::AccessControl;
-use revoada_store::audit::AuditTrail;
-use revoada_store::{Keyspace, StoreBackend};
-use tokio::sync::watch;
+use async_trait::async_trait;
+use axum::Router;
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use revoada_attest::NodeId;
+use revoada_content::{ContentService, ContentSettings, answer_record_read};
+use revoada_core::error::ErrorKind;
+use revoada_core::text::{byte_size, counted};
+use revoada_core::{Digest, FeatureLevel};
+use revoada_mesh::keyspace::RaftKeyspace;
+use revoada_mesh::transport::{ConnectionHandler, NodeConnection, NodeProtocol};
+use revoada_node::subsystem::{LeaderRefusal, Subsystem, SubsystemContext, SubsystemRequest};
+use revoada_registry::{ImageRegistry, RegistrySettings};
+use revoada_store::HealthCheck;
+use revoada_store::admin::departure::{Departure, DepartureBlocker};
+use tokio_util::sync::CancellationToken;
 
-#[cfg(not(feature = "content"))]
-pub(crate) use absent::{NoContent as NodeContent, NoContentHealth as ContentHealth, with_record_reads};
-#[cfg(feature = "content")]
-pub(crate) use health::ContentHealth;
-#[cfg(feature = "content")]
-pub(crate) use present::NodeContent;
-#[cfg(feature = "content")]
-pub(crate) use reads::with_record_reads;
-#[cfg(all(feature = "content", feature = "jobs"))]
+use containerd::KubeletRuntime;
+use needs::DeclaredImages;
+use peers::MemberPeers;
+#[cfg(feature = "jobs")]
 pub(crate) use untrusted::forward_registry;
 
-use crate::options::NodeOptions;
+use crate::boot::BootError;
+use crate::folder_entries::CONTENT_FOLDER;
+use crate::host_context::HostContext;
+use crate::listen::ListenerOrigins;
 
-/// The folder of the blobs, in a node's folder.
-pub(crate) const CONTENT_FOLDER: &str = "content";
+/// The content and the registry of a trusted node.
+pub(crate) struct NodeContent {
+    keyspace: Arc<RaftKeyspace>,
+    service: ContentService,
+    registry: ImageRegistry,
+    /// The address of the registry, unless that is off.
+    address: Option<SocketAddr>,
+    cluster: Digest,
+    origins: ListenerOrigins,
+    runtime: Option<KubeletRuntime>,
+}
 
-/// Parts of a trusted node that its content uses.
-#[cfg_attr(not(feature = "content"), expect(dead_code, reason = "nothing uses them"))]
-pub(crate) struct ContentDependencies<'a> {
-    pub options: &'a NodeOptions,
-    pub cluster_file: &'a ClusterFile,
-    pub member: &'a ClusterMember,
-    pub view: watch::Receiver<GossipView>,
-    pub keyspace: Arc<dyn Keyspace>,
-    /// The resources of the declared backend.
-    pub resources: Arc<dyn StoreBackend>,
-    pub access: AccessControl,
-    pub audit: AuditTrail,
+impl NodeContent {
+    /// Opens the node's blobs. A member in the sense of etcd has none.
+    pub async fn start(node: &SubsystemContext<'_>, host: &HostContext<'_>) -> Result<Option<Self>, BootError> {
+        if host.options.as_member.is_some() {
+            return Ok(None);
+        }
+        let (config, consensus) = (&host.options.config, node.member.consensus().clone());
+        let folder = config.folder.join(CONTENT_FOLDER);
+        let site = config.site(node.cluster_file.initial_members().get(&node.member.transport().id()));
+        let settings = ContentSettings {
+            folder: folder.clone(),
+            strategy: node.cluster_file.declaration().strategy().content.clone(),
+            keyspace: node.keyspace.clone(),
+            peers: Arc::new(MemberPeers::new(
+                node.member,
+                node.view.clone(),
+                site.zone.unwrap_or_default(),
+                revoada_node::member::judgement(node.cluster_file).warm_up(),
+            )),
+            needs: Arc::new(DeclaredImages::new(node, host.resources.clone())),
+            feature_level: Arc::new(move || consensus.read(|state| state.feature_level())),
+            clock_ms: node.clock_ms.clone(),
+        };
+        let service = Box::pin(ContentService::start(settings))
+            .await
+            .map_err(|error| BootError::Folder {
+                verb: "store content in",
+                path: folder,
+                source: io::Error::other(error),
+            })?;
+        let runtime = KubeletRuntime::of(node, config);
+        let registry = ImageRegistry::new(RegistrySettings {
+            content: service.clone(),
+            access: node.access.clone(),
+            audit: node.audit.clone(),
+        });
+        Ok(Some(Self {
+            keyspace: node.keyspace.clone(),
+            service,
+            registry,
+            address: config.registry.clone().unwrap_or_default().address(),
+            cluster: node.cluster_file.digest(),
+            origins: host.options.listener_origins(),
+            runtime,
+        }))
+    }
+
+    /// Returns the blobs and records.
+    pub fn service(&self) -> &ContentService {
+        &self.service
+    }
+
+    /// Gives untrusted nodes the images of their work.
+    #[cfg(feature = "jobs")]
+    pub fn serve_work(&self, rpc: &revoada_rpc::NodeRpc, jobs: &revoada_jobs::JobsService) {
+        let registry = untrusted::WorkRegistry {
+            content: self.service.clone(),
+            registry: self.registry.clone(),
+            jobs: jobs.clone(),
+            upstreams: self.service.strategy().upstream_registries(),
+        };
+        registry.register(rpc);
+    }
+
+    /// Serves the registry. A cluster whose upgrade is not finished opens no new port.
+    async fn listen(&self, stop: CancellationToken) {
+        let Some(address) = self.address else { return };
+        while self.service.require_level().await.is_err() {
+            tokio::time::sleep(listener::LEVEL_POLL_INTERVAL).await;
+        }
+        let registry = self.registry.clone();
+        let answer: listener::RegistryHandler = Arc::new(move |client, request| {
+            let registry = registry.clone();
+            Box::pin(async move {
+                match login::challenge_of(&request) {
+                    Some(challenge) => login::prove(registry.engine_logins(), address.port(), &challenge).await,
+                    None => registry.answer(client, request).await,
+                }
+            })
+        });
+        let configure = async {
+            if let Some(runtime) = self.runtime.clone() {
+                runtime.configure(address.port()).await;
+            }
+        };
+        futures::join!(
+            listener::serve(address, self.cluster, &self.origins, answer, stop),
+            configure
+        );
+    }
+}
+
+#[async_trait]
+impl Subsystem for NodeContent {
+    fn name(&self) -> &'static str {
+        "content"
+    }
+
+    /// The routes for files, and for logins to the registry.
+    fn routes(&self) -> Router {
+        let port = self.address.map(|address| address.port());
+        let login = login::routes(self.registry.engine_logins().clone(), port);
+        self.service.routes().merge(login)
+    }
+
+    fn protocols(&self) -> Vec<(NodeProtocol, ConnectionHandler)> {
+        let service = self.service.clone();
+        let handler: ConnectionHandler = Arc::new(move |NodeConnection { peer, frames, .. }| {
+            let service = service.clone();
+            Box::pin(async move { service.serve(peer, Box::new(frames)).await })
+        });
+        vec![(NodeProtocol::Content, handler)]
+    }
+
+    fn answer(&self, request: SubsystemRequest, body: &Bytes) -> Option<BoxFuture<'static, Bytes>> {
+        if request != SubsystemRequest::ContentRecord {
+            return None;
+        }
+        let (keyspace, read) = (self.keyspace.clone(), body.clone());
+        Some(Box::pin(async move {
+            answer_record_read(&*keyspace, keyspace.feature_level(), &read).await
+        }))
+    }
+
+    /// The warning has only numbers, because every user may read it. It is no failed check, with which one lost file would
+    /// stop each rolling restart, and make all nodes answer probes with 503.
+    fn health(&self, _now_ms: u64) -> Option<HealthCheck> {
+        let losses = self.service.losses();
+        let losses = losses.borrow();
+        if losses.is_empty() {
+            return None;
+        }
+        let problem = format!(
+            "{} and {} have no complete copy on the reachable nodes (see the leader's log): start the nodes that are \
+             down, upload the content again, or remove it",
+            counted(losses.files.len() as u64, "file", "files"),
+            counted(losses.images.len() as u64, "pushed image", "pushed images"),
+        );
+        Some(HealthCheck::warning(self.name(), &problem))
+    }
+
+    async fn run(&self, shutdown: CancellationToken) {
+        futures::join!(self.service.run(), self.registry.run(), self.listen(shutdown));
+    }
+
+    /// Blocks the removal of a running node until the repair has copied the blobs that only it has.
+    async fn blockers(&self, node: NodeId, departure: Departure) -> Result<Vec<DepartureBlocker>, LeaderRefusal> {
+        if departure != Departure::Remove || self.keyspace.feature_level() < FeatureLevel::CONTENT {
+            return Ok(Vec::new());
+        }
+        let last = self.service.last_copies(&[&node.to_string()]).await;
+        let last = last.map_err(|error| LeaderRefusal::new(ErrorKind::Unavailable, error.message))?;
+        let blocker = DepartureBlocker {
+            subsystem: self.name().to_owned(),
+            what: format!(
+                "other nodes to copy {} of files and images whose last copies this node has",
+                byte_size(last.size_bytes)
+            ),
+            remaining: last.blobs,
+        };
+        Ok(Vec::from_iter((last.blobs > 0).then_some(blocker)))
+    }
 }

@@ -4,11 +4,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use axum::Router;
-use futures::future::BoxFuture;
 use revoada_core::keyspace::KeyspaceView;
 use revoada_mesh::keyspace::{EntropySource, WallClock};
 use revoada_store::access::CallerBackends;
-use revoada_store::admin::AdminError;
 use revoada_store::{ClusterAdmin, Keyspace, KeyspaceRoom, RaftGroup};
 use tokio::sync::watch;
 
@@ -16,17 +14,12 @@ use crate::config::EtcdBounds;
 use crate::listen::EtcdRequestHandler;
 use crate::page::PageContext;
 
-/// Fails while nodes may still have to go back to their former program.
-pub type UpgradeFinishCheck = Arc<dyn Fn() -> BoxFuture<'static, Result<(), AdminError>> + Send + Sync>;
-
 /// Services of a node, for the implementation of its APIs.
 pub struct ApiContext {
     /// The resources, as each caller may use them.
     pub backends: CallerBackends,
     /// The cluster.
     pub admin: Arc<dyn ClusterAdmin>,
-    /// The check that has to pass before each call of [`ClusterAdmin::finish_upgrade`].
-    pub may_finish_upgrade: UpgradeFinishCheck,
     /// The text of `/metrics`.
     pub metrics: Arc<dyn Fn() -> String + Send + Sync>,
     /// Becomes true when the node stops; streams must end then.

@@ -1,51 +1,219 @@
-//! The jobs of a node: what the node's lifecycle needs of them.
-//!
-//! A build without the feature `jobs` has the same functions, and compiles neither the agent nor Nomad's API.
+//! The jobs of a node, as a subsystem.
 
-#[cfg(not(feature = "jobs"))]
-mod absent;
-#[cfg(feature = "jobs")]
 mod listener;
-#[cfg(feature = "jobs")]
-mod present;
-#[cfg(feature = "jobs")]
 mod roster;
 
+use std::io;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use revoada_core::cluster_file::ClusterFile;
-use revoada_core::declaration::UpstreamRegistry;
-use revoada_mesh::membership::GossipView;
-use revoada_node::directory::StoredDirectory;
-use revoada_node::member::ClusterMember;
-use revoada_store::Keyspace;
-use revoada_store::access::AccessControl;
-use revoada_store::audit::AuditTrail;
-use tokio::sync::watch;
+use async_trait::async_trait;
+use axum::Router;
+use axum::extract::Request;
+use parking_lot::Mutex;
+use revoada_attest::NodeId;
+use revoada_core::Digest;
+use revoada_core::declaration::{FaceSpec, UpstreamRegistry};
+use revoada_core::error::ErrorKind;
+use revoada_core::placement::NodeSite;
+use revoada_jobs::{
+    AgentSettings, HostVolume, JobsService, JobsSettings, LeaderSettings, LoopbackRegistry, NOMAD_PATH, WorkId,
+    WorkRoster,
+};
+use revoada_node::subsystem::{Subsystem, SubsystemContext, SubsystemStop};
+use revoada_rpc::NodeRpc;
+use revoada_store::access::AuthenticatedCaller;
+use tokio_util::sync::CancellationToken;
 
-#[cfg(not(feature = "jobs"))]
-pub(crate) use absent::NoJobs as NodeJobs;
-#[cfg(feature = "jobs")]
-pub(crate) use present::NodeJobs;
+use listener::NomadListeners;
+pub(crate) use roster::UntrustedRoster;
 
-use crate::https::NodeCertificates;
-use crate::options::NodeOptions;
+use crate::boot::BootError;
+use crate::config::{JobsConfig, NodeConfig};
+use crate::host_context::HostContext;
 
 /// Returns the registries that the cluster mirrors. It may block.
 pub(crate) type MirroredRegistries = Arc<dyn Fn() -> Vec<UpstreamRegistry> + Send + Sync>;
 
-/// Parts of a trusted node that its jobs use.
-#[cfg_attr(not(feature = "jobs"), expect(dead_code, reason = "nothing uses them"))]
-pub(crate) struct JobsDependencies<'a> {
-    pub options: &'a NodeOptions,
-    pub cluster_file: &'a ClusterFile,
-    pub member: &'a ClusterMember,
-    pub directory: Arc<StoredDirectory>,
-    pub view: watch::Receiver<GossipView>,
-    pub keyspace: Arc<dyn Keyspace>,
-    pub access: AccessControl,
-    pub audit: AuditTrail,
-    pub metrics: Arc<dyn Fn() -> String + Send + Sync>,
-    /// The certificates of its HTTPS API, if it has one.
-    pub certificates: Option<Arc<NodeCertificates>>,
+/// The jobs of a node whose cluster declares the Nomad API.
+pub(crate) struct NodeJobs {
+    service: JobsService,
+    /// The listeners of Nomad's API, until they are served. An untrusted node has none.
+    listeners: Mutex<Option<NomadListeners>>,
+}
+
+/// A node, as its agent needs it.
+pub(crate) struct AgentPlace<'a> {
+    pub config: &'a NodeConfig,
+    pub site: NodeSite<'a>,
+    /// The digest of its cluster.
+    pub cluster: Digest,
+    pub region: &'a str,
+    /// The address under which other nodes reach it.
+    pub address: IpAddr,
+    pub rpc: NodeRpc,
+    pub roster: Arc<dyn WorkRoster>,
+    pub upstreams: MirroredRegistries,
+}
+
+impl NodeJobs {
+    /// Starts the jobs of a trusted node; none unless its cluster declares the Nomad API.
+    pub async fn start(node: &SubsystemContext<'_>, host: &mut HostContext<'_>) -> Result<Option<Self>, BootError> {
+        let declaration = node.cluster_file.declaration();
+        let (FaceSpec::Nomad { region }, None) = (&declaration.face().spec, &host.options.store) else {
+            return Ok(None);
+        };
+        let listeners = NomadListeners::bind(host.options, node.access.clone(), host.certificates.clone()).await?;
+        let content = declaration.strategy().content.clone();
+        let config = &host.options.config;
+        let place = AgentPlace {
+            config,
+            site: config.site(node.cluster_file.initial_members().get(&node.member.key().id())),
+            cluster: node.cluster_file.digest(),
+            region,
+            address: node.member.address().get().ip(),
+            rpc: node.rpc.clone(),
+            roster: host.roster.clone(),
+            upstreams: Arc::new(move || content.upstream_registries()),
+        };
+        let leader = LeaderSettings {
+            consensus: node.member.consensus().clone(),
+            keyspace: node.keyspace.clone(),
+            access: node.access.clone(),
+            audit: node.audit.clone(),
+            region: region.clone(),
+            election_timeout: declaration.strategy().consensus.election_timeout,
+            clock_ms: node.clock_ms.clone(),
+            entropy: node.entropy.clone(),
+            metrics: host.metrics.clone(),
+            stale: revoada_jobs::StaleReads::default(),
+        };
+        let mut jobs = Self::start_agent(place, Some(leader)).await?;
+        *jobs.listeners.get_mut() = Some(listeners);
+        // The Pods that users apply run as jobs.
+        host.versions = jobs.service.running_resources_of(host.versions.clone());
+        let service = jobs.service.clone();
+        let is_alive = move |node: &NodeId| service.is_alive(node);
+        node.member.untrusted().set_liveness(Some(Arc::new(is_alive)));
+        Ok(Some(jobs))
+    }
+
+    /// Starts the agent, without Nomad's API. An untrusted node has no `leader`.
+    pub async fn start_agent(place: AgentPlace<'_>, leader: Option<LeaderSettings>) -> Result<Self, BootError> {
+        let folder = place.config.folder.join(JobsConfig::FOLDER);
+        let failed = |source| BootError::Folder {
+            verb: "run jobs in",
+            path: folder.clone(),
+            source,
+        };
+        let settings = JobsSettings {
+            agent: agent_settings(&place, place.rpc.me(), &folder).map_err(failed)?,
+            rpc: place.rpc,
+            roster: place.roster,
+            leader,
+        };
+        Ok(Self {
+            service: Box::pin(JobsService::start(settings)).await.map_err(failed)?,
+            listeners: Mutex::default(),
+        })
+    }
+
+    /// Returns the service, which knows the images that each node needs.
+    #[cfg(feature = "content")]
+    pub fn service(&self) -> &JobsService {
+        &self.service
+    }
+}
+
+#[async_trait]
+impl Subsystem for NodeJobs {
+    fn name(&self) -> &'static str {
+        "jobs"
+    }
+
+    /// Nomad's API, below the native one.
+    fn routes(&self) -> Router {
+        let service = self.service.clone();
+        let answer = tower::service_fn(move |request: Request| {
+            let service = service.clone();
+            async move {
+                Ok(match request.extensions().get::<AuthenticatedCaller>().cloned() {
+                    Some(caller) => Box::pin(service.answer(&caller, request)).await,
+                    None => revoada_jobs::nomad_refusal(ErrorKind::Unauthenticated, ""),
+                })
+            }
+        });
+        Router::new().nest_service(NOMAD_PATH, answer)
+    }
+
+    async fn run(&self, shutdown: CancellationToken) {
+        let listeners = self.listeners.lock().take();
+        let listen = async {
+            if let Some(listeners) = listeners {
+                listeners.serve(&self.service, shutdown).await;
+            }
+        };
+        futures::join!(self.service.run(), listen);
+    }
+
+    /// Ends the agent. Its tasks run on for the node's next start, unless the node was removed.
+    async fn stop(&self, reason: SubsystemStop) {
+        self.service.stop(reason == SubsystemStop::Removed).await;
+    }
+}
+
+fn agent_settings(place: &AgentPlace<'_>, node: NodeId, folder: &Path) -> io::Result<AgentSettings> {
+    let (config, jobs) = (place.config, place.config.jobs.clone().unwrap_or_default());
+    let mut meta = jobs.meta;
+    for (name, value) in [("zone", place.site.zone), ("rack", place.site.rack)] {
+        if let Some(value) = value {
+            meta.entry(name.to_owned()).or_insert_with(|| value.to_owned());
+        }
+    }
+    let volumes = jobs.volumes.into_iter().map(|(name, volume)| {
+        let volume = HostVolume {
+            path: std::path::absolute(&volume.path)?.to_string_lossy().into_owned(),
+            read_only: volume.read_only,
+            shared: volume.shared,
+        };
+        Ok((name, volume))
+    });
+    let registry = config.registry.clone().unwrap_or_default().address();
+    let registry = registry
+        .filter(|_| cfg!(feature = "content"))
+        .map(|address| LoopbackRegistry {
+            port: address.port(),
+            cluster: place.cluster.to_string(),
+            upstreams: place.upstreams.clone(),
+        });
+    Ok(AgentSettings {
+        node: WorkId::of_bytes(node.as_bytes()),
+        name: config.name.clone(),
+        region: place.region.to_owned(),
+        folder: std::path::absolute(folder)?,
+        program: own_program()?,
+        address: jobs.address.unwrap_or(place.address),
+        datacenter: jobs.datacenter.unwrap_or_else(|| "dc1".to_owned()),
+        pool: jobs.pool.unwrap_or_else(|| "default".to_owned()),
+        class: jobs.class.unwrap_or_default(),
+        meta,
+        volumes: volumes.collect::<io::Result<_>>()?,
+        cpu_mhz: jobs.cpu_mhz,
+        memory_mb: jobs.memory_mb,
+        engine: jobs.engine,
+        registry,
+        watchdog: config.watchdog.clone(),
+        peers: Arc::new(|_| Box::pin(async { Err(io::ErrorKind::NotConnected.into()) })),
+    })
+}
+
+/// Returns the path of this program. After an upgrade has replaced the file, that is the new one (proc(5), `exe`).
+fn own_program() -> io::Result<PathBuf> {
+    let path = std::env::current_exe()?;
+    let replaced = path
+        .to_str()
+        .and_then(|path| path.strip_suffix(" (deleted)"))
+        .map(PathBuf::from);
+    Ok(replaced.unwrap_or(path))
 }

@@ -1,102 +1,119 @@
-//! The Kubernetes of a node: what the node's lifecycle needs of it.
-//!
-//! A build without the feature `kubernetes` has the same functions, and does not compile revoada-kubernetes. Rejected:
-//! conditions at each use, which would leave a lifecycle for each build.
+//! Starts the Kubernetes of a node, and the fencing of its machine.
 
-#[cfg(not(feature = "kubernetes"))]
-mod absent;
-#[cfg(feature = "kubernetes")]
-mod present;
+use std::net::IpAddr;
+use std::sync::Arc;
 
-use std::sync::{Arc, OnceLock};
-
-use axum::Router;
-use futures::future::BoxFuture;
 use revoada_core::cluster_file::ClusterFile;
 use revoada_core::fencing::FenceTiming;
-use revoada_mesh::keyspace::WallClock;
-use revoada_mesh::log::RaftLogOptions;
-use revoada_mesh::membership::GossipView;
-use revoada_node::fencing::{Fencing, FencingOptions};
-use revoada_node::hooks::SupervisedComponents;
-use revoada_node::member::ClusterMember;
-use revoada_store::access::AccessControl;
-use revoada_store::audit::AuditTrail;
-use tokio::net::TcpStream;
-use tokio::sync::watch;
-
-#[cfg(not(feature = "kubernetes"))]
-pub(crate) use absent::{
-    NoKubernetes as Kubernetes, NoKubernetes as KubernetesSettings, features, routes, settings, start,
+use revoada_kubernetes::{
+    EtcdSocket, Kubernetes, KubernetesContext, KubernetesPlace, KubernetesSettings, KubernetesSettingsError,
+    KubernetesSubsystem,
 };
-#[cfg(feature = "kubernetes")]
-pub(crate) use present::{Kubernetes, KubernetesSettings, features, routes, settings, start};
+use revoada_node::fencing::{Fencing, FencingOptions, FencingSubsystem};
+use revoada_node::subsystem::SubsystemContext;
 
 use crate::boot::BootError;
-use crate::config::NodeConfig;
-use crate::listen::EtcdRequestHandler;
+use crate::config::{EtcdBounds, NodeConfig};
+use crate::folder_entries::FENCE_FILE;
+use crate::host_context::HostContext;
+use crate::listen;
 
-/// The file in a node's folder that exists while the node is fenced.
-pub(crate) const FENCE_FILE: &str = "fence.json";
-
-/// Serves a connection to its end if it is for Kubernetes, and returns any other one unread.
-type ConnectionDiversion = Arc<dyn Fn(TcpStream) -> BoxFuture<'static, Option<TcpStream>> + Send + Sync>;
-
-/// The way from the port of the HTTPS API to Kubernetes, for its users. It is empty on a node without Kubernetes.
-#[derive(Clone, Default)]
-pub(crate) struct KubernetesGateway(Arc<OnceLock<ConnectionDiversion>>);
-
-impl KubernetesGateway {
-    /// Forwards a user's connection to Kubernetes until it ends. Returns any other connection unread.
-    pub async fn divert(&self, stream: TcpStream) -> Option<TcpStream> {
-        match self.0.get() {
-            Some(proxy) => proxy(stream).await,
-            None => Some(stream),
+impl From<KubernetesSettingsError> for BootError {
+    fn from(error: KubernetesSettingsError) -> Self {
+        match error {
+            KubernetesSettingsError::Unsupported { what } => Self::Unsupported { what },
+            KubernetesSettingsError::Folder { path, source } => Self::Folder {
+                verb: "find",
+                path,
+                source,
+            },
         }
     }
 }
 
-/// Opens the fencing of a node. The file with its session is in the node's folder.
-pub(crate) fn fencing(
-    member: &ClusterMember,
+/// Reads the settings; none for a cluster that declares another API.
+fn settings(
     config: &NodeConfig,
-    log: &RaftLogOptions,
     cluster_file: &ClusterFile,
-    clock_ms: WallClock,
-) -> Result<Arc<Fencing>, BootError> {
-    let path = config.folder.join(FENCE_FILE);
-    let options = FencingOptions {
-        me: member.key().id(),
-        consensus: member.consensus().clone(),
-        files: log.files.clone(),
-        note: path.clone(),
-        timing: FenceTiming::of(cluster_file.declaration().strategy().consensus.election_timeout),
-        clock_ms,
+    address: IpAddr,
+) -> Result<Option<KubernetesSettings>, BootError> {
+    let place = KubernetesPlace {
+        name: config.name.clone(),
+        folder: config.folder.clone(),
+        address,
+        https: config.http.as_ref().map(|http| http.listen),
+        watchdog: config.watchdog.clone(),
+        config: config.kubernetes.clone(),
     };
-    Fencing::open(options).map_err(|source| BootError::Folder {
+    Ok(KubernetesSettings::of(&place, cluster_file)?)
+}
+
+/// Checks the settings, and returns the bounds of the etcd API that the API servers use; none for a cluster that declares
+/// another API.
+pub(crate) fn etcd_bounds(
+    config: &NodeConfig,
+    cluster_file: &ClusterFile,
+    address: IpAddr,
+) -> Result<Option<EtcdBounds>, BootError> {
+    // The API servers compact by themselves, and the leader keeps the history within its limits.
+    Ok(settings(config, cluster_file, address)?.map(|settings| EtcdBounds {
+        quota: settings.quota(),
+        auto_compaction: None,
+        recovers: true,
+    }))
+}
+
+/// Opens the fencing of a node. The file with its session is in the node's folder.
+pub(crate) fn fencing(node: &SubsystemContext<'_>, host: &HostContext<'_>) -> Result<FencingSubsystem, BootError> {
+    let path = node.folder.join(FENCE_FILE);
+    let options = FencingOptions {
+        me: node.member.key().id(),
+        consensus: node.member.consensus().clone(),
+        files: host.options.log.files.clone(),
+        note: path.clone(),
+        timing: FenceTiming::of(node.cluster_file.declaration().strategy().consensus.election_timeout),
+        clock_ms: node.clock_ms.clone(),
+    };
+    let unreadable = |source| BootError::Folder {
         verb: "read",
         path,
         source,
-    })
+    };
+    Fencing::open(options).map(FencingSubsystem).map_err(unreadable)
 }
 
-/// Parts of a node that its Kubernetes uses.
-#[cfg_attr(not(feature = "kubernetes"), expect(dead_code, reason = "nothing uses them"))]
-pub(crate) struct KubernetesDependencies<'a> {
-    pub member: &'a ClusterMember,
-    pub cluster_file: Arc<ClusterFile>,
-    pub view: watch::Receiver<GossipView>,
-    /// Components that run here, as reported to the other nodes.
-    pub programs: SupervisedComponents,
-    pub clock_ms: WallClock,
-    pub fencing: Arc<Fencing>,
-    /// The etcd API of the node.
-    pub etcd: EtcdRequestHandler,
-    /// Receives the routes for calls that other nodes forward to this one.
-    pub passed_on: Arc<OnceLock<Router>>,
-    /// The users and their permissions.
-    pub access: AccessControl,
-    pub audit: AuditTrail,
-    /// Receives the proxy for users.
-    pub gateway: KubernetesGateway,
+/// Creates the subsystem, and starts Kubernetes if the cluster declares it.
+pub(crate) fn start(
+    node: &SubsystemContext<'_>,
+    host: &HostContext<'_>,
+    fencing: Arc<Fencing>,
+) -> Result<KubernetesSubsystem, BootError> {
+    let (key, consensus) = (node.member.key(), node.member.consensus());
+    let settings = settings(
+        &host.options.config,
+        node.cluster_file,
+        node.member.address().get().ip(),
+    )?;
+    let running = settings.zip(host.etcd.clone()).map(|(settings, etcd)| {
+        let context = KubernetesContext {
+            key: key.clone(),
+            cluster_file: node.cluster_file.clone(),
+            consensus: consensus.clone(),
+            view: node.view.clone(),
+            reported: host.components.clone(),
+            fencing,
+            clock_ms: node.clock_ms.clone(),
+            etcd: EtcdSocket {
+                bind: |path| listen::bind_control(path).map_err(Into::into),
+                serve: Box::new(|socket, stop| Box::pin(listen::serve_etcd_socket(socket, etcd, stop))),
+            },
+            serve_webhook: listen::serve_webhook,
+            access: node.access.clone(),
+            audit: node.audit.clone(),
+        };
+        let started = Kubernetes::start(settings, context);
+        host.gateway.0.get_or_init(|| started.user_proxy.clone());
+        started
+    });
+    Ok(KubernetesSubsystem::new(key.clone(), consensus.clone(), running))
 }

@@ -11,14 +11,19 @@ pub mod backup;
 mod bind;
 mod boot;
 pub mod config;
+#[cfg(feature = "content")]
 mod content;
 pub mod engine_files;
 mod faces;
+mod folder_entries;
 mod group;
+mod host_context;
 mod https;
 pub mod introduction;
+#[cfg(feature = "jobs")]
 mod jobs;
 pub mod joining;
+#[cfg(feature = "kubernetes")]
 mod kubernetes;
 mod listen;
 mod login_secret;
@@ -28,16 +33,19 @@ mod page;
 #[cfg(test)]
 mod pinned_file;
 mod process_metrics;
+#[cfg(feature = "content")]
 pub mod rollout;
 mod roster;
+mod rpc;
 mod served;
+mod subsystems;
 mod versions;
 mod web_origin;
 
 pub use addresses::{JOINED_AT, has_only_ipv6};
 pub use backends::{BackendFailure, BackendPlace, Backends, OpenedBackend};
 pub use boot::BootError;
-pub use faces::{ApiContext, EtcdApiContext, NodeApis, NodeRouters, UpgradeFinishCheck};
+pub use faces::{ApiContext, EtcdApiContext, NodeApis, NodeRouters};
 pub use listen::{
     ETCD_PATH, EtcdListen, EtcdListenAddress, EtcdRequestHandler, EtcdServes, ListenError, PeerCertificate,
 };
@@ -49,8 +57,8 @@ pub use options::NodeOptions;
 pub use page::PageContext;
 #[cfg(feature = "kubernetes")]
 pub use revoada_kubernetes::{
-    ForwardedCallRoutes, KUBECONFIG_EXTENSION, KubeconfigMade, ProgramLookup, kubernetes_version_found,
-    look_for_programs, programs_with_logs,
+    KUBECONFIG_EXTENSION, KubeconfigMade, ProgramLookup, kubernetes_version_found, look_for_programs,
+    programs_with_logs,
 };
 pub use revoada_mesh::keyspace::EntropySource;
 pub use revoada_mesh::log::{RaftLogOptions, ScriptedFaults};

@@ -1,9 +1,11 @@
 //! Lifecycle of a node: lock the folder, open the control socket, start, serve, stop; and start again after a recovery.
 
 mod backend;
+mod etcd_api;
 mod first_start;
 mod folder;
 mod listeners;
+mod opened;
 mod page_context;
 #[cfg(test)]
 mod pinned;
@@ -12,6 +14,9 @@ mod services;
 mod start_log;
 mod trial;
 mod untrusted;
+#[cfg(feature = "jobs")]
+mod untrusted_work;
+mod working;
 
 use futures::future::BoxFuture;
 use std::fs;

@@ -16,6 +16,7 @@ use hyper_util::rt::TokioIo;
 use revoada_attest::NodeId;
 use revoada_core::error::ErrorKind;
 use revoada_nomad::NomadApi;
+use revoada_rpc::{RpcError, RpcLane};
 use revoada_scheduler::WorkId;
 use revoada_store::access::AuthenticatedCaller;
 use tokio::io::{AsyncWriteExt as _, DuplexStream};
@@ -23,7 +24,6 @@ use tokio::time::Instant;
 
 use crate::caller::{CALLER_HEADER, ForwardedCaller};
 use crate::limits::{LEADER_POLL_INTERVAL, LEADER_WAIT_MAX};
-use crate::links::WorkLinkError;
 use crate::message::{NOT_LEADER, nomad_refusal, path, read_body, reroot};
 use crate::service::JobsService;
 
@@ -124,12 +124,12 @@ impl JobsService {
                     Ok(response) if response.status() != NOT_LEADER && !(is_repeatable && has_lost_lead(&response)) => {
                         return response;
                     }
-                    Err(WorkLinkError::Broken(_)) if !is_repeatable => {
+                    Err(RpcError::Broken(_)) if !is_repeatable => {
                         let message =
                             "the outcome is unknown: the connection to the leader was lost before it responded";
                         return nomad_refusal(ErrorKind::OutcomeUnknown, message);
                     }
-                    Err(WorkLinkError::Replaced) => deadline = Instant::now() + LEADER_WAIT_MAX,
+                    Err(RpcError::Replaced) => deadline = Instant::now() + LEADER_WAIT_MAX,
                     // A blocking query has had a leader until now.
                     _ if is_repeatable && began.elapsed() > LEADER_WAIT_MAX => {
                         deadline = Instant::now() + LEADER_WAIT_MAX
@@ -148,11 +148,11 @@ impl JobsService {
         leader: NodeId,
         request: Request,
         is_repeatable: bool,
-    ) -> Result<Response, WorkLinkError> {
+    ) -> Result<Response, RpcError> {
         tokio::select! {
             biased;
-            () = self.replaced(leader), if is_repeatable => Err(WorkLinkError::Replaced),
-            sent = self.links().send(leader, request) => sent,
+            () = self.replaced(leader), if is_repeatable => Err(RpcError::Replaced),
+            sent = self.links().send(RpcLane::Users, leader, request) => sent,
         }
     }
 

@@ -11,6 +11,7 @@ use revoada_agent::{NodeAgent, TaskLease};
 use revoada_attest::NodeId;
 use revoada_core::fencing::FenceTiming;
 use revoada_net::backoff::Backoff;
+use revoada_rpc::{NodeRpc, RpcLane};
 use revoada_scheduler::{AllocationState, DesiredStatus, NodeFingerprint, WorkId};
 use tokio::sync::{Notify, watch};
 
@@ -18,7 +19,6 @@ use crate::assignment::StreamedAssignment;
 use crate::limits::{
     HEARTBEAT_FULL_BYTES, HEARTBEAT_STATES_MAX, HEARTBEAT_WAIT_MAX, LEADER_POLL_INTERVAL, SILENCE_MIN,
 };
-use crate::links::WorkLinks;
 use crate::message::{Heartbeat, HeartbeatAnswer, NOT_LEADER, encode, path, post, read_json};
 use crate::roster::WorkRoster;
 use crate::successor::{LeaderQueries, successor_of};
@@ -33,7 +33,7 @@ pub struct AnsweringLeader {
 /// The link between an agent and whichever node leads.
 pub struct AgentLink {
     pub agent: NodeAgent,
-    pub links: Arc<WorkLinks>,
+    pub links: NodeRpc,
     pub roster: Arc<dyn WorkRoster>,
     pub leader: watch::Sender<Option<AnsweringLeader>>,
     /// Asks for a heartbeat at once.
@@ -124,7 +124,10 @@ impl AgentLink {
     }
 
     async fn exchange(&self, to: NodeId, heartbeat: Bytes) -> Result<HeartbeatAnswer, Option<NodeId>> {
-        let response = self.links.send(to, post(path::HEARTBEAT, heartbeat)).await;
+        let response = self
+            .links
+            .send(RpcLane::Heartbeats, to, post(path::HEARTBEAT, heartbeat))
+            .await;
         match response.map_err(|_| None)? {
             response if response.status() == NOT_LEADER => Err(read_json(response.into_body()).await.unwrap_or(None)),
             response if response.status().is_success() => read_json(response.into_body()).await.map_err(|_| None),
@@ -157,7 +160,10 @@ impl AgentLink {
     }
 
     async fn receive(&self, leader: NodeId, pauses: &mut Backoff) -> io::Result<()> {
-        let response = self.links.send(leader, post(path::ASSIGNMENT, Bytes::new())).await?;
+        let response = self
+            .links
+            .send(RpcLane::Heartbeats, leader, post(path::ASSIGNMENT, Bytes::new()))
+            .await?;
         if !response.status().is_success() {
             return Err(io::Error::other(format!("the leader answered {}", response.status())));
         }
@@ -182,7 +188,11 @@ impl AgentLink {
 
 impl LeaderQueries for AgentLink {
     async fn leader_of(&self, member: NodeId) -> Option<NodeId> {
-        let response = self.links.send(member, post(path::LEADER, Bytes::new())).await.ok()?;
+        let response = self
+            .links
+            .send(RpcLane::Heartbeats, member, post(path::LEADER, Bytes::new()))
+            .await
+            .ok()?;
         read_json(response.into_body()).await.ok()?
     }
 

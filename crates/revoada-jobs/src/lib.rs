@@ -1,22 +1,19 @@
 //! Jobs in a cluster: the leader's loop that commits the scheduler's decisions, and the links between it and the agents.
 //!
 //! Each node runs an agent, which sends heartbeats with the states of its allocations and receives its assignment as a stream.
-//! Requests of Nomad's API go to the leader from whichever node took them. All of it is HTTP/2 on one connection of the
-//! protocol `Work`, the only one that an untrusted node may use. Rejected: agents that read the log. Most workers do not
-//! receive it, and an untrusted one must not.
+//! Requests of Nomad's API go to the leader from whichever node took them. All of these are calls of `revoada_rpc`. Agents
+//! do not read the log: most workers do not receive it, and an untrusted one must not.
 
 #![warn(clippy::unwrap_used)]
 
 mod assignment;
 mod caller;
-mod extension;
 mod forwarding;
 mod heartbeat;
 mod image_names;
 mod images;
 mod leader;
 mod limits;
-mod links;
 mod message;
 mod resources;
 mod roster;
@@ -24,7 +21,6 @@ mod service;
 mod stale;
 mod successor;
 
-pub use extension::{AskingNode, ExtensionHandler};
 pub use forwarding::NOMAD_PATH;
 pub use images::images_of_jobs;
 pub use leader::{LeaderSettings, StaleReads};
@@ -32,5 +28,5 @@ pub use message::nomad_refusal;
 pub use revoada_agent::{AgentSettings, LoopbackRegistry};
 pub use revoada_nomad::JobsMember;
 pub use revoada_scheduler::{HostVolume, WorkId};
-pub use roster::{WorkRoster, WorkStanding};
+pub use roster::WorkRoster;
 pub use service::{JobsService, JobsSettings};

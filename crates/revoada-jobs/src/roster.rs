@@ -1,39 +1,9 @@
-//! The port through which jobs learn about the nodes of the cluster.
+//! The trait through which jobs learn about the nodes of the cluster.
 
-use std::net::SocketAddr;
+use revoada_rpc::NodeRoster;
 
-use revoada_attest::NodeId;
-
-/// The place of a node in the cluster.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct WorkStanding {
-    /// Its name.
-    pub name: String,
-    /// It may hold the cluster's data, and speak for users.
-    pub trusted: bool,
-    /// An operator drained or quarantined it, or it leaves.
-    pub cordoned: bool,
-}
-
-/// The nodes of the cluster, as far as this one knows them. On the leader that is the committed state. No method blocks.
-pub trait WorkRoster: Send + Sync {
-    /// Returns the leader, if this node knows it.
-    fn leader(&self) -> Option<NodeId>;
-
-    /// Returns the trusted nodes, any of which can name the leader.
-    fn trusted(&self) -> Vec<NodeId>;
-
-    /// Returns all nodes, the untrusted ones too.
-    fn nodes(&self) -> Vec<NodeId> {
-        self.trusted()
-    }
-
-    /// Returns the place of a node; none if it does not belong to the cluster.
-    fn standing(&self, node: &NodeId) -> Option<WorkStanding>;
-
-    /// Returns the address of a node's port for other nodes.
-    fn address(&self, node: &NodeId) -> Option<SocketAddr>;
-
+/// The nodes of the cluster, with the details that Nomad's API shows.
+pub trait WorkRoster: NodeRoster {
     /// Describes the trusted nodes, for Nomad's API on the leader.
     fn members(&self) -> Vec<revoada_nomad::JobsMember> {
         Vec::new()

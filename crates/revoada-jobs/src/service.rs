@@ -11,16 +11,13 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use revoada_agent::{AgentSettings, NodeAgent};
 use revoada_attest::NodeId;
-use revoada_mesh::transport::{ConnectionHandler, NodeTransport};
+use revoada_rpc::{NodeRpc, RpcLane};
 use revoada_scheduler::WorkId;
 use tokio::sync::{Notify, watch};
-use tokio_util::sync::CancellationToken;
 
-use crate::extension::{AskingNode, ExtensionHandler, WorkExtensions};
 use crate::heartbeat::AgentLink;
 use crate::leader::{self, LeaderSettings, LeadingTerm};
 use crate::limits::LOCATIONS_MAX;
-use crate::links::{WorkHandler, WorkLinks};
 use crate::message::{encode, not_leader, path, post, read_json, reroot};
 use crate::roster::WorkRoster;
 
@@ -28,8 +25,8 @@ use crate::roster::WorkRoster;
 pub struct JobsSettings {
     /// The settings of its agent. The service replaces `peers`.
     pub agent: AgentSettings,
-    /// Its connections.
-    pub transport: Arc<NodeTransport>,
+    /// Its calls to other nodes. The service answers those that no other subsystem has a route for.
+    pub rpc: NodeRpc,
     /// The nodes of its cluster.
     pub roster: Arc<dyn WorkRoster>,
     /// The parts that it needs to lead; none on an untrusted node.
@@ -46,8 +43,6 @@ struct SharedJobsService {
     term: watch::Sender<Option<Arc<LeadingTerm>>>,
     /// The nodes of allocations that this node has connected to; none where the leader has to relay.
     locations: Mutex<BTreeMap<WorkId, Option<NodeId>>>,
-    extensions: WorkExtensions,
-    stop: CancellationToken,
 }
 
 /// The service, for the callbacks that it owns.
@@ -68,7 +63,7 @@ impl JobsService {
     pub async fn start(settings: JobsSettings) -> io::Result<Self> {
         let JobsSettings {
             mut agent,
-            transport,
+            rpc,
             roster,
             leader,
         } = settings;
@@ -79,15 +74,14 @@ impl JobsService {
             Box::pin(async move { service.ok_or(io::ErrorKind::NotConnected)?.dial(request).await })
         });
         let service = weak.clone();
-        let handler: WorkHandler = Arc::new(move |peer, request| match service.get() {
+        rpc.fallback(Arc::new(move |peer, request| match service.get() {
             Some(service) => Box::pin(async move { service.answer_node(peer, request).await }),
             None => Box::pin(async { not_leader(None) }),
-        });
-        let stop = CancellationToken::new();
+        }));
         let shared = Arc::new(SharedJobsService {
             link: AgentLink {
                 agent: Box::pin(NodeAgent::start(agent)).await?,
-                links: Arc::new(WorkLinks::new(transport, roster.clone(), handler, stop.clone())),
+                links: rpc,
                 roster,
                 leader: watch::Sender::new(None),
                 wants_lease: Notify::new(),
@@ -95,8 +89,6 @@ impl JobsService {
             settings: leader.map(Arc::new),
             term: watch::Sender::new(None),
             locations: Mutex::default(),
-            extensions: WorkExtensions::default(),
-            stop,
         });
         weak.0.get_or_init(|| Arc::downgrade(&shared));
         Ok(Self(shared))
@@ -116,20 +108,9 @@ impl JobsService {
         })
     }
 
-    /// Returns the handler of the protocol `Work`.
-    pub fn handler(&self) -> ConnectionHandler {
-        let links = self.links().clone();
-        Arc::new(move |connection| {
-            let links = links.clone();
-            Box::pin(async move { links.serve(connection).await })
-        })
-    }
-
-    /// Closes the links, after [`Self::run`] was dropped. The tasks run on for the node's next start, unless it `has_left`
+    /// Ends the agent, after [`Self::run`] was dropped. The tasks run on for the node's next start, unless it `has_left`
     /// the cluster.
     pub async fn stop(&self, has_left: bool) {
-        self.0.stop.cancel();
-        self.0.extensions.clear();
         match has_left {
             true => Box::pin(self.0.link.agent.stop_tasks()).await,
             false => Box::pin(self.0.link.agent.detach()).await,
@@ -141,23 +122,8 @@ impl JobsService {
         self.0.term.borrow().as_ref().map(|term| term.is_ready(node))
     }
 
-    pub(crate) fn links(&self) -> &Arc<WorkLinks> {
+    pub(crate) fn links(&self) -> &NodeRpc {
         &self.0.link.links
-    }
-
-    /// Passes the requests of other nodes whose paths begin with `prefix`, such as `/content/`, to a handler.
-    pub fn extend(&self, prefix: &'static str, handler: ExtensionHandler) {
-        self.0.extensions.register(prefix, handler);
-    }
-
-    /// Sends a request to the handler of a trusted node; from an untrusted node, to one that replicates the log. The nodes take
-    /// turns, and the next one is asked after a failure, so the request has to be repeatable. The answer is a stream.
-    ///
-    /// # Errors
-    /// No node has answered.
-    pub async fn ask_trusted(&self, request: &mut (dyn FnMut() -> Request + Send)) -> io::Result<Response> {
-        let nodes = self.roster().trusted();
-        self.0.extensions.ask(self.links(), nodes, request).await
     }
 
     pub(crate) fn roster(&self) -> &dyn WorkRoster {
@@ -191,14 +157,6 @@ impl JobsService {
         if request.uri().path() == path::LEADER {
             return encode(&self.roster().leader()).into_response();
         }
-        if let (Some(handler), Some(standing)) = (self.0.extensions.handler(request.uri().path()), &standing) {
-            let (id, standing) = (peer, standing.clone());
-            return self
-                .0
-                .extensions
-                .answer(handler, AskingNode { id, standing }, request)
-                .await;
-        }
         let term = self.0.term.borrow().clone().filter(|term| term.is_current());
         match (term, standing) {
             (Some(term), Some(standing)) => Box::pin(term.answer(peer, standing, request)).await,
@@ -221,7 +179,7 @@ impl JobsService {
         });
         Ok(self
             .links()
-            .send(to.ok_or(io::ErrorKind::NotConnected)?, request)
+            .send(RpcLane::Users, to.ok_or(io::ErrorKind::NotConnected)?, request)
             .await?)
     }
 

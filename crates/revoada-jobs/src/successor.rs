@@ -4,10 +4,10 @@
 //! short timeout for heartbeats, with which a slow leader could grant no lease at all.
 
 use revoada_attest::NodeId;
+use revoada_rpc::NodeRoster;
 use tokio::time::{sleep, timeout};
 
 use crate::limits::{LEADER_LOOKUP_AFTER, LEADER_POLL_INTERVAL, SILENCE_MIN};
-use crate::roster::WorkRoster;
 
 /// The requests with which an agent looks for the leader.
 pub trait LeaderQueries {
@@ -22,7 +22,7 @@ pub trait LeaderQueries {
 ///
 /// A leader that appears in the roster during the wait counts at once. One that was there before may be the successor or the
 /// predecessor of `silent`, so this node asks it. If the roster has none, as on an untrusted node, it asks the members in turns.
-pub async fn successor_of(silent: NodeId, me: NodeId, roster: &dyn WorkRoster, queries: &impl LeaderQueries) -> NodeId {
+pub async fn successor_of(silent: NodeId, me: NodeId, roster: &dyn NodeRoster, queries: &impl LeaderQueries) -> NodeId {
     let before = roster.leader();
     let elected = async {
         loop {
@@ -66,7 +66,7 @@ mod tests {
     use tokio::time::Instant;
 
     use super::*;
-    use crate::roster::WorkStanding;
+    use revoada_rpc::NodeStanding;
 
     const ME: NodeId = NodeId::from_bytes([0; 32]);
     const SILENT: NodeId = NodeId::from_bytes([1; 32]);
@@ -80,7 +80,7 @@ mod tests {
         other_leads: bool,
     }
 
-    impl WorkRoster for DoubtedCluster {
+    impl NodeRoster for DoubtedCluster {
         fn leader(&self) -> Option<NodeId> {
             *self.in_roster.lock()
         }
@@ -89,7 +89,7 @@ mod tests {
             vec![SILENT, OTHER, DEAD]
         }
 
-        fn standing(&self, _: &NodeId) -> Option<WorkStanding> {
+        fn standing(&self, _: &NodeId) -> Option<NodeStanding> {
             None
         }
 

@@ -7,7 +7,7 @@
 #[cfg(test)]
 mod pinned;
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
@@ -31,13 +31,10 @@ use super::keys::KeysError;
 use super::refusal::refused;
 use super::routes;
 use super::{KubernetesHost, keeper, listeners, logs, users};
-use revoada_node::FEATURE_VERBS;
+use revoada_node::subsystem::SubsystemRequest;
 
 /// Number of the request that forwards a call.
-pub(super) const PASSED_ON: u8 = FEATURE_VERBS[1];
-
-/// Routes for the calls that other nodes forward to this one. Not set until its Kubernetes runs.
-pub type ForwardedCallRoutes = Arc<OnceLock<Router>>;
+const PASSED_ON: u8 = SubsystemRequest::KubernetesCall.verb();
 
 /// A call, as sent between nodes. None of them has a body.
 #[derive(Debug, Serialize, Deserialize)]
@@ -72,9 +69,8 @@ pub(super) fn for_nodes(host: &Arc<KubernetesHost>) -> Router {
     routes::routes(host.clone()).merge(own)
 }
 
-/// Answers a call that another node has forwarded.
-pub(super) fn answer(passed_on: &ForwardedCallRoutes, call: &[u8]) -> BoxFuture<'static, Bytes> {
-    let router = passed_on.get().cloned();
+/// Answers a call that another node has forwarded. A node without Kubernetes has no `router`.
+pub(super) fn answer(router: Option<Router>, call: &[u8]) -> BoxFuture<'static, Bytes> {
     let call = serde_json::from_slice(call).ok();
     async move {
         let (head, body) = match (router, call) {
@@ -204,13 +200,11 @@ mod tests {
 
     #[tokio::test]
     async fn a_forwarded_call_returns_the_status_headers_and_body_unchanged() {
-        let passed_on = ForwardedCallRoutes::default();
         let call = br#"{"method": "GET", "uri": "/a?b=c"}"#;
-        let early = whole(&answer(&passed_on, call).await);
+        let early = whole(&answer(None, call).await);
         assert_eq!(early.status(), StatusCode::SERVICE_UNAVAILABLE);
         let router = Router::new().route("/a", get(async |request: Request| format!("one\n{}", request.uri())));
-        passed_on.set(router).unwrap();
-        let answer = whole(&answer(&passed_on, call).await);
+        let answer = whole(&answer(Some(router), call).await);
         assert_eq!(answer.status(), StatusCode::OK);
         assert_eq!(answer.headers()[header::CONTENT_TYPE], "text/plain; charset=utf-8");
         let body = to_bytes(answer.into_body(), 99).await.unwrap();

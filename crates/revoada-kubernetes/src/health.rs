@@ -4,7 +4,7 @@ use revoada_core::Role;
 use revoada_core::declaration::FaceKind;
 use revoada_core::payloads::{KUBE_APISERVER, ProgramSeen, ProgramState, payloads};
 use revoada_core::roles::MemberLiveness;
-use revoada_node::features::ComponentApi;
+use revoada_node::subsystem::ComponentApi;
 use revoada_store::HealthCheck;
 use revoada_store::admin::NodeStatus;
 

@@ -33,12 +33,12 @@ use tokio::time::sleep;
 use super::keys::{CertificateSubject, GRACE, KeysError, KubernetesKeys, NODES, user_of_node};
 use super::programs::KubernetesMinorVersion;
 use super::{KubernetesHost, dns, in_full};
-use revoada_node::FEATURE_VERBS;
 use revoada_node::sealed_secret::{SealError, SealedSecret};
 use revoada_node::stored_value::{ParsedValueCache, ReplaceValueError, RevisionedValue, read_value, replace_value};
+use revoada_node::subsystem::SubsystemRequest;
 
 /// Number of the request to the leader of a node that runs Pods.
-pub(super) const KUBERNETES: u8 = FEATURE_VERBS[0];
+const KUBERNETES: u8 = SubsystemRequest::KubernetesState.verb();
 
 /// Name of the condition that reports a problem with the stored keys.
 const SEALED: &str = "sealed-keys";

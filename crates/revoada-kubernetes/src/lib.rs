@@ -27,7 +27,6 @@ mod conditions;
 mod config;
 mod control_plane;
 mod dns;
-mod feature;
 mod fencing;
 mod files;
 mod flags;
@@ -50,6 +49,7 @@ mod refusal;
 mod requests;
 mod restores;
 mod routes;
+mod subsystem;
 mod users;
 
 use std::collections::BTreeMap;
@@ -86,9 +86,6 @@ use tokio_util::sync::CancellationToken;
 
 pub use admission::ServeWebhook;
 pub use config::KubernetesPlace;
-pub use feature::KubernetesFeature;
-pub use forwarding::ForwardedCallRoutes;
-pub use keeper::BootstrapCredentialsCache;
 #[cfg(feature = "testing")]
 pub use keeper::{begin_rotation, is_locked_out, put_keys_of};
 pub use kubeconfig::{KUBECONFIG_EXTENSION, KubeconfigMade};
@@ -96,11 +93,12 @@ pub use listeners::EtcdSocket;
 pub use logs::programs_with_logs;
 pub use programs::{ProgramLookup, look_for_programs, version_found as kubernetes_version_found};
 pub use proxy::KubernetesUserProxy;
+pub use subsystem::KubernetesSubsystem;
 
 use conditions::ComponentConditions;
 use control_plane::{ControlPlaneFiles, find};
 use flags::KubernetesAddresses;
-use keeper::KubernetesNodeState;
+use keeper::{BootstrapCredentialsCache, KubernetesNodeState};
 use kubelet::OwnKubelet;
 use listeners::EndpointHandover;
 use machine::PodComponents;
@@ -220,8 +218,6 @@ pub struct KubernetesContext {
     pub etcd: EtcdSocket,
     /// Its HTTP server, for the webhooks.
     pub serve_webhook: ServeWebhook,
-    /// Receives the routes for calls that other nodes forward to this one.
-    pub passed_on: ForwardedCallRoutes,
     /// The users and their permissions.
     pub access: AccessControl,
     /// Its audit log.
@@ -231,9 +227,11 @@ pub struct KubernetesContext {
 /// The Kubernetes of a running node.
 pub struct Kubernetes {
     stop: CancellationToken,
-    tasks: JoinSet<()>,
-    /// Routes for operators.
-    pub routes: Router,
+    /// Runs the components. It is apart from the node's tasks, so that it can stop them in order after a failure too.
+    task: tokio::sync::Mutex<JoinSet<()>>,
+    host: Arc<KubernetesHost>,
+    /// Routes for the calls that other nodes forward to this one.
+    routes_for_nodes: Router,
     /// Takes the connections of users from the listener of the HTTPS API.
     pub user_proxy: KubernetesUserProxy,
 }
@@ -284,8 +282,6 @@ impl Kubernetes {
             cluster_file: parts.cluster_file,
             stopping: stop.clone(),
         });
-        // Nobody else sets it.
-        drop(parts.passed_on.set(forwarding::for_nodes(&host)));
         let (running, until, for_users) = (host.clone(), stop.clone(), user_proxy.clone());
         let task = async move {
             // The listeners outlast the components, which need them until they exit.
@@ -324,23 +320,27 @@ impl Kubernetes {
         let mut tasks = JoinSet::new();
         tasks.spawn(task);
         Self {
-            routes: forwarding::for_operators(&host),
+            routes_for_nodes: forwarding::for_nodes(&host),
+            host,
             user_proxy,
-            tasks,
+            task: tokio::sync::Mutex::new(tasks),
             stop,
         }
     }
 
     /// Stops the components in order. The node still answers them meanwhile.
-    pub async fn stop(mut self) {
+    async fn stop(&self) {
         self.stop.cancel();
         // A task that has panicked has dropped its components, which kills them.
-        while self.tasks.join_next().await.is_some() {}
+        self.task.lock().await.join_next().await;
     }
 
-    /// Waits until one of its tasks has panicked, which kills its components. Cancel-safe.
-    pub async fn panicked(&mut self) -> JoinError {
-        panicked(&mut self.tasks).await
+    /// Waits until its task has ended, and panics if that has. Cancel-safe.
+    async fn forward_panic(&self) {
+        let ended = self.task.lock().await.join_next().await;
+        if let Some(Err(Ok(panic))) = ended.map(|ended| ended.map_err(JoinError::try_into_panic)) {
+            std::panic::resume_unwind(panic);
+        }
     }
 }
 

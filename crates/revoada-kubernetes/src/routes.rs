@@ -29,10 +29,7 @@ pub(super) fn routes(host: Arc<KubernetesHost>) -> Router {
 }
 
 async fn empty(State(host): State<Arc<KubernetesHost>>, Path(node): Path<String>) -> Response {
-    left(match host.with_pods(&node) {
-        Ok(Some(name)) => nodes::empty(&host, &name).await,
-        none => none.map(|_| PodsLeft::default()),
-    })
+    left(host.evict_pods(&node).await)
 }
 
 async fn open(State(host): State<Arc<KubernetesHost>>, Path(node): Path<String>) -> Response {
@@ -43,6 +40,14 @@ async fn open(State(host): State<Arc<KubernetesHost>>, Path(node): Path<String>)
 }
 
 impl KubernetesHost {
+    /// Evicts the Pods of the node with this name or id, and returns those that are left.
+    pub(super) async fn evict_pods(&self, node: &str) -> Result<PodsLeft, KubernetesClientError> {
+        match self.with_pods(node)? {
+            Some(name) => nodes::empty(self, &name).await,
+            None => Ok(PodsLeft::default()),
+        }
+    }
+
     /// Returns the name of a node, given its name or its id, if it can have Pods. The request that changes its role
     /// reports an unknown node.
     fn with_pods(&self, node: &str) -> Result<Option<String>, KubernetesClientError> {

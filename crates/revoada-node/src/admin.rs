@@ -36,6 +36,7 @@ use revoada_mesh::membership::NodeFacts;
 use revoada_mesh::runtime::{Runtime, Tokio, elapsed};
 use revoada_mesh::transport::NodeProtocol;
 use revoada_store::admin::declaring::{DeclarationRequest, PlannedDeclaration};
+use revoada_store::admin::departure::{Departure, DepartureProgress};
 use revoada_store::admin::joining::{JoinPermitList, JoinPermitRequest, PermittedJoin};
 use revoada_store::admin::untrusted::{RevokedWithNodes, TrustedNode};
 use revoada_store::admin::{
@@ -51,15 +52,15 @@ use crate::backend_health::BackendHealthCache;
 use crate::directory::{NamedMember, StoredDirectory};
 use crate::driver::{RoleDriver, StepError};
 use crate::events::StoredEvents;
-use crate::features::NodeFeatures;
 use crate::hooks::{BackupReports, RoomCheck, StopReason};
 use crate::joining::admit;
 use crate::request_codes::{
-    DECLARE, EVENTS, FINISH_UPGRADE, JOIN, MEMBERS, PERMIT, RESTART, ROLE_REQUEST, ROSTER, SHAPE, STATUS, UNTRUSTED,
+    DECLARE, EVENTS, FINISH_UPGRADE, JOIN, MEMBERS, PERMIT, RESTART, ROSTER, SHAPE, STATUS, UNTRUSTED,
 };
-use crate::role_grant::{RefusalKind, RoleRequestAnswer, grant};
+use crate::role_grant::RefusalKind;
 use crate::rolling_restart::AGAIN;
 use crate::roster;
+use crate::subsystem::{AttachedSubsystems, SubsystemRequest};
 use crate::upgrade;
 use crate::{api_token, directory_sync, join_handler};
 
@@ -84,7 +85,7 @@ pub(crate) struct NodeAdmin<R: Runtime = Tokio> {
     pub backend: Option<Arc<BackendHealthCache>>,
     pub backups: Option<Arc<dyn BackupReports>>,
     pub stop: watch::Sender<Option<StopReason>>,
-    pub features: NodeFeatures,
+    pub subsystems: AttachedSubsystems,
     pub room: Option<RoomCheck>,
     pub events: Arc<StoredEvents>,
     /// The members, for a node that does not replicate the log.
@@ -116,13 +117,13 @@ pub(crate) fn extra<R: Runtime>(admin: Arc<NodeAdmin<R>>) -> ExtraRequestHandler
                 let seen = admin.shape_here_as_leader().await;
                 return serde_json::to_vec(&seen).expect("a shape has string keys only").into();
             }
-            let of_feature = admin.features.iter().find_map(|feature| feature.answer(verb, &body));
-            if let Some(answer) = of_feature {
+            let request = SubsystemRequest::of_verb(verb);
+            if let Some(answer) = request.and_then(|request| admin.subsystems.answer(request, &body)) {
                 return answer.await;
             }
             let driver = admin.driver.clone();
             if verb == FINISH_UPGRADE {
-                return finish_upgrade::answer(&driver).await;
+                return finish_upgrade::answer(&admin).await;
             }
             if verb == JOIN {
                 return join_handler::answer_member(&driver, &body).await;
@@ -156,16 +157,7 @@ pub(crate) fn extra<R: Runtime>(admin: Arc<NodeAdmin<R>>) -> ExtraRequestHandler
                     .expect("an answer has string keys only")
                     .into();
             }
-            let answer = match serde_json::from_slice::<ForwardedRoleRequest>(&body) {
-                Ok(asked) if verb == ROLE_REQUEST => grant(&driver, asked.node, asked.role_request, asked.user).await,
-                _ => RoleRequestAnswer::Refused {
-                    kind: RefusalKind::Refused,
-                    why: "the leader does not support this request".into(),
-                },
-            };
-            serde_json::to_vec(&answer)
-                .expect("an answer has string keys only")
-                .into()
+            admin.answer_role_request(verb, &body).await
         })
     })
 }
@@ -490,6 +482,16 @@ impl<R: Runtime> ClusterAdmin for NodeAdmin<R> {
         wait: bool,
     ) -> Result<GrantedRoleRequest, AdminError> {
         self.request_role(Some(user.to_owned()), node, role_request, wait).await
+    }
+
+    async fn depart(
+        &self,
+        user: &str,
+        node: &str,
+        departure: Departure,
+        wait: bool,
+    ) -> Result<DepartureProgress, AdminError> {
+        self.request_departure(user, node, departure, wait).await
     }
 
     async fn audit_page(&self, node: &str, query: AuditQuery) -> Result<AuditPage, AdminError> {

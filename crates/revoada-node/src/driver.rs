@@ -15,7 +15,7 @@ use revoada_attest::{Block, BlockBody, Digest, NodeId, NodeKey, Transition, Tran
 use revoada_core::FeatureLevel;
 use revoada_core::cluster_file::ClusterFile;
 use revoada_core::declaration::ClusterDeclaration;
-use revoada_core::keyspace::KeyspaceOperation;
+use revoada_core::keyspace::{KeyspaceOperation, Txn};
 use revoada_core::limits;
 use revoada_core::machine::{ClusterCommand, CommandResult};
 use revoada_core::payloads;
@@ -23,7 +23,7 @@ use revoada_core::policy::{
     LocatedInitialMember, NodeObservation, OperatorRequest, OperatorRequestKind, PlanStep, PolicyObservations,
     ReplicationStatus, RoleIntent, RolePlan, admissible, plan, recorded_drain,
 };
-use revoada_core::roles::{MemberLiveness, NodeLocation, RoleNote};
+use revoada_core::roles::{MemberLiveness, NodeLocation, RoleNote, Roles};
 use revoada_core::timestamp::milliseconds;
 use revoada_mesh::addresses::OwnAddress;
 use revoada_mesh::consensus::{Consensus, ExpiredLeases, ProposeError, RaftView};
@@ -623,9 +623,28 @@ impl<R: Runtime> RoleDriver<R> {
 
     /// Executes an operator's request, or returns the reason for refusing it. Returns the index of the first block that
     /// it committed, if any. The blocks name `user`; below feature level 4 only those that are committed at once.
-    pub async fn grant(&self, request: OperatorRequest, user: Option<String>) -> Result<Option<u64>, GrantError> {
+    /// A removal that `counts_on` other members is refused if one of them has begun to leave.
+    pub async fn grant(
+        &self,
+        request: OperatorRequest,
+        user: Option<String>,
+        counts_on: Option<&StayingMembers>,
+    ) -> Result<Option<u64>, GrantError> {
         let _acting = self.acting.lock().await;
         let term = self.acts_in().map_err(GrantError::Step)?;
+        if let Some(staying) = counts_on {
+            // A removal with an unknown outcome may still be in the log. It is applied before this empty entry.
+            let barrier = ClusterCommand::Keyspace(KeyspaceOperation::Txn(Txn::always(Vec::new())));
+            drop(
+                self.consensus
+                    .propose(barrier)
+                    .await
+                    .map_err(|error| GrantError::Step(error.into()))?,
+            );
+            if !self.consensus.read(|state| staying.still_stay(state.roles())) {
+                return Err(GrantError::OtherRemoval);
+            }
+        }
         let mut observed = self.observe();
         let node = request.node;
         let is_other_user = observed
@@ -752,4 +771,26 @@ pub(crate) enum GrantError {
     /// It could not be committed.
     #[error(transparent)]
     Step(StepError),
+    /// A member that the removal counts on has begun to leave.
+    #[error("another node has begun to leave meanwhile")]
+    OtherRemoval,
+}
+
+/// The members that stay when one is removed, and may therefore keep its data.
+pub(crate) struct StayingMembers(Vec<NodeId>);
+
+impl StayingMembers {
+    pub fn of(roles: &Roles, removed: NodeId) -> Self {
+        let staying = roles.members().filter(|record| record.id != removed && !record.leaving);
+        Self(staying.map(|record| record.id).collect())
+    }
+
+    pub fn still_stay(&self, roles: &Roles) -> bool {
+        let stays = |id| {
+            roles
+                .get(id)
+                .is_some_and(|record| record.is_member() && !record.leaving)
+        };
+        self.0.iter().all(stays)
+    }
 }

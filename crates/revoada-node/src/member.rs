@@ -38,12 +38,12 @@ use crate::directory::StoredDirectory;
 use crate::directory_sync;
 use crate::driver::{self, DirectContacts, RoleDriver};
 use crate::events::StoredEvents;
-use crate::features::NodeFeatures;
 use crate::gate::NodeGate;
 use crate::hooks::{BackupReports, DeclarationCheck, RoomCheck, StopReason, SupervisedComponents};
 use crate::join_handler;
 use crate::positions::PeerPositions;
 use crate::roster::RosterAccess;
+use crate::subsystem::AttachedSubsystems;
 use crate::untrusted_peers::UntrustedPeers;
 use crate::{bootstrap, gate, metrics, positions, recovery, upgrade, witness};
 
@@ -232,8 +232,6 @@ pub struct MemberDependencies<R: Runtime = Tokio> {
     pub backups: Option<Arc<dyn BackupReports>>,
     /// Components that its host runs for its role.
     pub programs: SupervisedComponents,
-    /// Features that its host adds.
-    pub features: NodeFeatures,
     /// The leader compacts the history to keep it within limits.
     pub bounds_history: bool,
     /// Compares the size of the keyspace with its quota, if there is one.
@@ -255,6 +253,8 @@ pub struct ResourceUsage {
 pub struct WorkingMember<R: Runtime = Tokio> {
     /// The admin port, for operators.
     pub admin: Arc<dyn ClusterAdmin>,
+    /// Receives the subsystems that its host adds.
+    pub subsystems: AttachedSubsystems,
     /// The text of `/metrics`.
     pub metrics: Arc<dyn Fn() -> String + Send + Sync>,
     /// Handlers for the connections from other nodes, except for gossip.
@@ -341,6 +341,7 @@ impl<R: Runtime> ClusterMember<R> {
             supports: FeatureLevel::up_to(dependencies.facts.feature_level),
         };
         let (facts_receiver, facts) = watch::channel(dependencies.facts);
+        let subsystems = AttachedSubsystems::default();
         let admin = Arc::new(NodeAdmin {
             driver: driver.clone(),
             name: self.name.clone(),
@@ -350,7 +351,7 @@ impl<R: Runtime> ClusterMember<R> {
             backend: BackendHealthCache::of(self.cluster_file.declaration().backend().kind()),
             backups: dependencies.backups,
             stop,
-            features: dependencies.features.clone(),
+            subsystems: subsystems.clone(),
             room: dependencies.room,
             events: self.events.clone(),
             directory: self.gate.directory.clone(),
@@ -404,15 +405,12 @@ impl<R: Runtime> ClusterMember<R> {
             )),
         ];
         if let Some(reason) = dependencies.recovery {
-            tasks.push(Box::pin(recovery::record(
-                driver.clone(),
-                reason,
-                dependencies.features,
-            )));
+            tasks.push(Box::pin(recovery::record(driver.clone(), reason, subsystems.clone())));
         }
         let for_metrics = admin.clone();
         WorkingMember {
             admin,
+            subsystems,
             roster: RosterAccess(driver.clone()),
             api_token: api_token::in_force(driver.clone(), self.gate.directory.clone()),
             metrics: Arc::new(move || metrics::text(&driver, &for_metrics)),

@@ -9,7 +9,7 @@ use revoada_core::{FeatureLevel, limits};
 use revoada_mesh::runtime::Runtime;
 
 use crate::driver::RoleDriver;
-use crate::features::NodeFeatures;
+use crate::subsystem::AttachedSubsystems;
 
 /// Declares the present declaration once more. Other nodes may have a later one, of a part of the log that is lost.
 async fn declare_again<R: Runtime>(driver: &RoleDriver<R>) -> bool {
@@ -30,7 +30,7 @@ async fn declare_again<R: Runtime>(driver: &RoleDriver<R>) -> bool {
 }
 
 /// Waits until this node leads alone, and then demotes all other control-plane nodes, with the operator's reason.
-pub(crate) async fn record<R: Runtime>(driver: RoleDriver<R>, reason: String, features: NodeFeatures) {
+pub(crate) async fn record<R: Runtime>(driver: RoleDriver<R>, reason: String, subsystems: AttachedSubsystems) {
     loop {
         R::sleep(Duration::from_millis(limits::BOOTSTRAP_PAUSE_MS)).await;
         // Its state is behind its log at first.
@@ -55,7 +55,10 @@ pub(crate) async fn record<R: Runtime>(driver: RoleDriver<R>, reason: String, fe
                 .get(&driver.me)
                 .map_or_else(|| driver.me.short(), |record| record.name.clone())
         });
-        let lacking = features.iter().filter_map(|feature| Some((feature, feature.lost()?)));
+        let subsystems = subsystems.running().unwrap_or_default();
+        let lacking = subsystems
+            .iter()
+            .filter_map(|subsystem| Some((subsystem, subsystem.lost()?)));
         let lacking: Vec<_> = lacking.collect();
         let besides: String = lacking.iter().map(|(_, what)| format!("; {what}")).collect();
         let mut done = true;
@@ -70,8 +73,8 @@ pub(crate) async fn record<R: Runtime>(driver: RoleDriver<R>, reason: String, fe
             };
             done &= driver.commit_alone(transition).await.is_ok();
         }
-        for (feature, _) in lacking {
-            done = done && feature.forget_lost().await.is_ok();
+        for (subsystem, _) in lacking {
+            done = done && subsystem.forget_lost().await.is_ok();
         }
         if done && declare_again(&driver).await {
             return;

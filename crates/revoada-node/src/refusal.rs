@@ -9,13 +9,16 @@ use serde::{Deserialize, Serialize};
 
 /// The leader's refusal, as it is sent between nodes.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct LeaderRefusal {
+pub struct LeaderRefusal {
+    /// The condition. A client repeats a request that was `Unavailable`.
     pub kind: ErrorKind,
+    /// The reason, with the next step.
     pub why: String,
 }
 
 impl LeaderRefusal {
-    pub(crate) fn new(kind: ErrorKind, why: impl Into<String>) -> Self {
+    /// Creates a refusal.
+    pub fn new(kind: ErrorKind, why: impl Into<String>) -> Self {
         Self { kind, why: why.into() }
     }
 }

@@ -1,5 +1,6 @@
 //! The leader's decision about an operator's request to change a member's role.
 
+use std::future::ready;
 use std::time::Duration;
 
 use revoada_attest::NodeId;
@@ -10,10 +11,12 @@ use revoada_core::policy::{OperatorRequest, OperatorRequestKind, OperatorRequest
 use revoada_mesh::consensus::ProposeError;
 use revoada_mesh::runtime::{Instant as _, InstantOf, Runtime};
 use revoada_store::admin::RoleRequest;
+use revoada_store::admin::departure::DepartureBlocker;
 use serde::{Deserialize, Serialize};
 
-use crate::driver::{GrantError, RoleDriver, StepError};
+use crate::driver::{GrantError, RoleDriver, StayingMembers, StepError};
 use crate::quorum::lacks_quorum;
+use crate::refusal::LeaderRefusal;
 
 /// The leader's answer to a request, as sent between nodes.
 #[derive(Serialize, Deserialize)]
@@ -21,6 +24,8 @@ pub(crate) enum RoleRequestAnswer {
     Granted(Option<u64>),
     /// Nothing to do, because the node is in the requested state already. The text explains that.
     Already(String),
+    /// A drain or a removal has to wait. Only nodes of feature level 7 receive this.
+    Blocked(Vec<DepartureBlocker>),
     Refused {
         kind: RefusalKind,
         why: String,
@@ -44,11 +49,73 @@ impl From<&ProposeError> for RefusalKind {
     }
 }
 
+impl From<ErrorKind> for RefusalKind {
+    fn from(kind: ErrorKind) -> Self {
+        match kind {
+            ErrorKind::Unavailable => Self::Unavailable,
+            ErrorKind::OutcomeUnknown => Self::OutcomeUnknown,
+            _ => Self::Refused,
+        }
+    }
+}
+
+impl From<LeaderRefusal> for RoleRequestAnswer {
+    fn from(LeaderRefusal { kind, why }: LeaderRefusal) -> Self {
+        Self::Refused { kind: kind.into(), why }
+    }
+}
+
+/// Commits a request, without asking the subsystems.
 pub(crate) async fn grant<R: Runtime>(
     driver: &RoleDriver<R>,
     node: NodeId,
     role_request: RoleRequest,
     user: Option<String>,
+) -> RoleRequestAnswer {
+    if role_request == RoleRequest::MayDrain {
+        return judge(driver, node, role_request).await;
+    }
+    answer(driver, node, role_request, |asked| {
+        driver.grant(asked, user.clone(), None)
+    })
+    .await
+}
+
+/// Returns the answer that a request would get now, and changes nothing.
+pub(crate) async fn judge<R: Runtime>(
+    driver: &RoleDriver<R>,
+    node: NodeId,
+    role_request: RoleRequest,
+) -> RoleRequestAnswer {
+    answer(driver, node, role_request, |asked| ready(driver.judge(&asked))).await
+}
+
+/// Commits a removal. Returns none instead if one of the members that it counts on has begun to leave.
+pub(crate) async fn grant_if_staying<R: Runtime>(
+    driver: &RoleDriver<R>,
+    node: NodeId,
+    user: Option<String>,
+    staying: &StayingMembers,
+) -> Option<RoleRequestAnswer> {
+    let attempt = |asked| driver.grant(asked, user.clone(), Some(staying));
+    let answer = answer(driver, node, RoleRequest::Remove, attempt).await;
+    let is_refused = matches!(
+        answer,
+        RoleRequestAnswer::Refused {
+            kind: RefusalKind::Unavailable,
+            ..
+        }
+    );
+    let is_outdated = is_refused && !driver.consensus.read(|state| staying.still_stay(state.roles()));
+    (!is_outdated).then_some(answer)
+}
+
+/// Calls `attempt` until the roles have settled, and converts its result.
+async fn answer<R: Runtime, F: Future<Output = Result<Option<u64>, GrantError>>>(
+    driver: &RoleDriver<R>,
+    node: NodeId,
+    role_request: RoleRequest,
+    attempt: impl Fn(OperatorRequest) -> F,
 ) -> RoleRequestAnswer {
     let kind = match role_request {
         RoleRequest::Promote => OperatorRequestKind::Promote,
@@ -77,12 +144,7 @@ pub(crate) async fn grant<R: Runtime>(
     }
     let deadline = InstantOf::<R>::now() + Duration::from_millis(limits::ROLE_REQUEST_SETTLE_MS_MAX);
     let granted = loop {
-        let asked = OperatorRequest { node, kind };
-        let granted = match role_request {
-            RoleRequest::MayDrain => driver.judge(&asked),
-            _ => driver.grant(asked, user.clone()).await,
-        };
-        match granted {
+        match attempt(OperatorRequest { node, kind }).await {
             Err(GrantError::Refused(error)) if error.is_passing() && InstantOf::<R>::now() < deadline => {
                 R::sleep(Duration::from_millis(limits::ROLE_REQUEST_POLL_MS)).await;
             }
@@ -103,14 +165,16 @@ pub(crate) async fn grant<R: Runtime>(
         )) => RoleRequestAnswer::Already(error.to_string()),
         Err(GrantError::Refused(error)) => refused(RefusalKind::Refused, error.to_string()),
         Err(GrantError::Step(StepError::Propose(error))) => refused((&error).into(), error.to_string()),
-        Err(GrantError::Step(error)) => refused(RefusalKind::Unavailable, error.to_string()),
+        Err(error @ (GrantError::Step(_) | GrantError::OtherRemoval)) => {
+            refused(RefusalKind::Unavailable, error.to_string())
+        }
     }
 }
 
-/// Commits the removal of a member on the leader. The error is the reason why it is refused.
+/// Commits the removal of a member that may be stolen, so nothing blocks it. The error is the reason why it is refused.
 pub(crate) async fn remove_member<R: Runtime>(driver: &RoleDriver<R>, node: NodeId, user: &str) -> Result<(), String> {
     match Box::pin(grant(driver, node, RoleRequest::Remove, Some(user.to_owned()))).await {
-        RoleRequestAnswer::Granted(_) | RoleRequestAnswer::Already(_) => Ok(()),
         RoleRequestAnswer::Refused { why, .. } => Err(why),
+        _ => Ok(()),
     }
 }

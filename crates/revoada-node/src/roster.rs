@@ -40,6 +40,12 @@ pub type RosterChangeResult = Result<u64, GroupChangeError>;
 /// Access of a member's host to the member list.
 pub struct RosterAccess<R: Runtime = Tokio>(pub(crate) RoleDriver<R>);
 
+impl<R: Runtime> Clone for RosterAccess<R> {
+    fn clone(&self) -> Self {
+        Self(self.0.clone())
+    }
+}
+
 /// Sends a change to the leader, and returns when its result is applied here.
 pub async fn ask<R: Runtime>(access: &RosterAccess<R>, ask: RosterChangeRequest) -> RosterChangeResult {
     let RosterAccess(driver) = access;

@@ -206,8 +206,8 @@ pub(crate) enum RaiseError {
     Refused(String),
 }
 
-/// The members that an upgrade waits for, in one line.
-pub(crate) fn waiting(status: &UpgradeStatus) -> Option<String> {
+/// Describes the members that an upgrade waits for, in one line; none if all support the new level.
+pub fn outdated_members(status: &UpgradeStatus) -> Option<String> {
     let nodes: Vec<String> = status
         .waits_for
         .iter()
@@ -222,7 +222,7 @@ pub(crate) async fn raise<R: Runtime>(driver: &RoleDriver<R>) -> Result<UpgradeF
     let Some(status) = status(driver) else {
         return Ok(UpgradeFinished { level, changed: false });
     };
-    if let Some(waiting) = waiting(&status) {
+    if let Some(waiting) = outdated_members(&status) {
         return Err(RaiseError::Outdated(waiting));
     }
     let raised = driver

@@ -19,6 +19,7 @@ use revoada_mesh::runtime::Runtime;
 use revoada_node::fencing::Fencing;
 use revoada_node::member::ClusterMember;
 use revoada_node::roster::RosterAccess;
+use revoada_node::subsystem::SubsystemList;
 use revoada_store::{ClusterAdmin, StoreBackend};
 use tokio::sync::{Notify, watch};
 
@@ -53,6 +54,8 @@ pub struct SimNode {
     pub roster: Arc<RosterAccess<SimNodeRuntime>>,
     /// Its fencing, in a cluster with work that must not run twice.
     pub fencing: Option<Arc<Fencing<SimNodeRuntime>>>,
+    /// Its subsystems, which live as long as this value.
+    pub subsystems: SubsystemList,
 }
 
 impl SimNode {

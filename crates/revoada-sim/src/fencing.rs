@@ -24,11 +24,11 @@ use revoada_core::keyspace::{
 use revoada_mesh::files::NodeFileSystem;
 use revoada_mesh::keyspace::{RaftKeyspace, WallClock};
 use revoada_mesh::runtime::Runtime;
-use revoada_node::features::{NodeFeature, NodeFeatures};
 use revoada_node::fencing::{
-    FencedState, FencedWork, Fencing, FencingFeature, FencingOptions, MachineGuard, MarkedNode,
+    FencedState, FencedWork, Fencing, FencingOptions, FencingSubsystem, MachineGuard, MarkedNode,
 };
 use revoada_node::member::ClusterMember;
+use revoada_node::subsystem::{Subsystem, SubsystemList};
 use revoada_store::{Consistency, Keyspace as _};
 
 use crate::cluster::{SimCluster, name_of};
@@ -341,11 +341,11 @@ pub(crate) fn open(
     fencing.map(Some).map_err(|error| ErrorChain(&error).to_string())
 }
 
-/// Returns the features of a node.
-pub(crate) fn features(fencing: &Option<Arc<Fencing<SimNodeRuntime>>>) -> NodeFeatures {
-    let feature =
-        |fencing: &Arc<Fencing<SimNodeRuntime>>| Arc::new(FencingFeature(fencing.clone())) as Arc<dyn NodeFeature>;
-    fencing.iter().map(feature).collect()
+/// Returns the subsystems of a node.
+pub(crate) fn subsystems(fencing: &Option<Arc<Fencing<SimNodeRuntime>>>) -> SubsystemList {
+    let subsystem =
+        |fencing: &Arc<Fencing<SimNodeRuntime>>| Arc::new(FencingSubsystem(fencing.clone())) as Arc<dyn Subsystem>;
+    fencing.iter().map(subsystem).collect()
 }
 
 /// Fences a node that has just started, and lets its kubelet run as production does.

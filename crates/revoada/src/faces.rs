@@ -27,7 +27,6 @@ impl NodeApis for NativeFaces {
         NativeFace::new(parts.backends, parts.admin, parts.spool)
             .with_metrics(move || metrics())
             .with_stopping(parts.stopping)
-            .with_finish_precondition(parts.may_finish_upgrade)
             .router_with(parts.routes)
     }
 

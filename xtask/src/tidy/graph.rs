@@ -28,6 +28,10 @@ const ALLOWED: &[(&str, &[&str])] = &[
         "revoada-mesh",
         &["revoada-store", "revoada-net", "revoada-core", "revoada-attest"],
     ),
+    (
+        "revoada-rpc",
+        &["revoada-mesh", "revoada-net", "revoada-core", "revoada-attest"],
+    ),
     ("revoada-etcd-api", &[]),
     (
         "revoada-bridges",
@@ -46,7 +50,13 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ),
     (
         "revoada-node",
-        &["revoada-mesh", "revoada-store", "revoada-core", "revoada-attest"],
+        &[
+            "revoada-rpc",
+            "revoada-mesh",
+            "revoada-store",
+            "revoada-core",
+            "revoada-attest",
+        ],
     ),
     (
         "revoada-kubernetes",
@@ -78,6 +88,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "revoada-jobs",
         &[
+            "revoada-rpc",
             "revoada-scheduler",
             "revoada-agent",
             "revoada-nomad",
@@ -120,6 +131,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "revoada-host",
         &[
+            "revoada-rpc",
             "revoada-registry",
             "revoada-content",
             "revoada-jobs",

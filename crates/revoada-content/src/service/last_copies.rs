@@ -2,8 +2,6 @@
 //!
 //! The repair restores the second copy of a blob after each removal, so the next removal only has to wait for that. Rejected:
 //! moving a node's blobs away before it is removed, which takes as long even if every blob has another copy.
-//!
-//! Two commands that ask at the same moment can each count on the other's node.
 
 use std::collections::BTreeSet;
 
@@ -20,8 +18,10 @@ use crate::ContentError;
 
 /// The blobs that only certain nodes can serve.
 #[derive(Debug, Default, PartialEq, Eq, Serialize)]
-pub(super) struct LastCopiesCount {
+pub struct LastCopiesCount {
+    /// Their number.
     pub blobs: u64,
+    /// Their total size.
     pub size_bytes: u64,
 }
 
@@ -32,7 +32,7 @@ impl ContentService {
     /// # Errors
     /// [`ErrorKind::Unavailable`] if there are such blobs and no other node is alive, or if one of `nodes` is
     /// alive, should have such a blob, and does not answer.
-    pub(super) async fn last_copies(&self, nodes: &[&str]) -> Result<LastCopiesCount, ContentError> {
+    pub async fn last_copies(&self, nodes: &[&str]) -> Result<LastCopiesCount, ContentError> {
         // After the read, this node has applied all removals.
         let (reader, peers) = (self.reader().await?, self.peers());
         peers.wait_for_liveness().await;

@@ -77,8 +77,9 @@ impl RoutePermission {
             (true, "certs", ..) | (true, "kubernetes", "certs", _) => confirmed(Get, CERTIFICATES),
             (true, "kubernetes", "nodes", _) if fourth == "logs" => confirmed(Get, NODE_LOGS),
             (false, "nodes", _, "promote" | "demote" | "drain" | "may-drain" | "quarantine" | "restore" | "excuse")
+            | (false, "nodes", _, "try-drain")
             | (false, "kubernetes", "nodes", _) => confirmed(Update, NODES),
-            (false, "nodes", _, "remove") | (false, "shutdown", ..) => confirmed(Delete, NODES),
+            (false, "nodes", _, "remove" | "try-remove") | (false, "shutdown", ..) => confirmed(Delete, NODES),
             // A join token, trust in a node, a restore, another declaration or a kubeconfig for any group each grant
             // everything. `recover` and `contacts` repair a cluster that has no quorum.
             (_, "kubernetes", "kubeconfig", _) => Self::LastingChange,

@@ -52,6 +52,8 @@ pub enum AuditDetail {
     DryRun,
     /// The request created something of this name.
     Created(String),
+    /// The request did only the part that this verb names.
+    Verb(&'static str),
 }
 
 /// The cases in which a request gets a line. A refusal always does.
@@ -102,7 +104,9 @@ impl AuditedRequest {
             "trust",
             "excuse",
         ];
-        let node_verb = node_verbs.into_iter().find(|verb| *verb == third);
+        let node_verb = node_verbs
+            .into_iter()
+            .find(|verb| *verb == third.trim_start_matches("try-"));
         let (when, verb, kind, name) = match (reads, first, second, third) {
             (_, "resources" | "kinds" | "watch" | "frames", ..) => return None,
             _ if path == "/metrics" => return None,
@@ -188,7 +192,7 @@ pub(super) async fn record(
 ) -> Response {
     let Some(AuditedRequest {
         when,
-        verb,
+        mut verb,
         mut reference,
     }) = AuditedRequest::of(request.method(), request.uri())
     else {
@@ -222,6 +226,7 @@ pub(super) async fn record(
     match response.extensions().get::<AuditDetail>() {
         Some(AuditDetail::DryRun) => records = false,
         Some(AuditDetail::Created(name)) => reference = format!("{reference} {name}"),
+        Some(AuditDetail::Verb(part)) => verb = part,
         None => {}
     }
     if records || matches!(error, Some(ErrorKind::Denied | ErrorKind::Unauthenticated)) {

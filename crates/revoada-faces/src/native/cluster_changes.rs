@@ -8,6 +8,7 @@ use axum::{Extension, Json};
 use revoada_core::error::ErrorKind;
 use revoada_core::roles::with_requester;
 use revoada_store::admin::declaring::DeclarationRequest;
+use revoada_store::admin::departure::{Departure, DepartureProgress};
 use revoada_store::admin::{RoleRequest, UpgradeFinished};
 use serde::Deserialize;
 
@@ -21,14 +22,47 @@ use super::{Failure, NativeCaller, NativeFace};
 pub struct RoleRequestParameters {
     #[serde(default)]
     wait: QueryFlag,
+    #[serde(default)]
+    force: QueryFlag,
 }
 
 pub async fn request_role(
     State(face): State<NativeFace>,
     NativeCaller(caller): NativeCaller,
     PathSegments((node, action)): PathSegments<(String, String)>,
-    QueryParameters(RoleRequestParameters { wait: QueryFlag(wait) }): QueryParameters<RoleRequestParameters>,
+    QueryParameters(parameters): QueryParameters<RoleRequestParameters>,
 ) -> Result<Response, Failure> {
+    let (QueryFlag(wait), QueryFlag(force)) = (parameters.wait, parameters.force);
+    let departure = match (action.as_str(), force) {
+        ("try-drain", false) => Some(Departure::Drain),
+        ("try-remove", false) => Some(Departure::Remove),
+        ("try-remove", true) => Some(Departure::ForcedRemove),
+        (_, false) => None,
+        (_, true) => {
+            return Err(Failure::new(
+                ErrorKind::Invalid,
+                "only `try-remove` has the parameter `force`",
+            ));
+        }
+    };
+    if let Some(departure) = departure {
+        let progress = face.cluster.depart(caller.user(), &node, departure, wait).await?;
+        // Clients repeat a request that is blocked.
+        let detail = match progress {
+            DepartureProgress::Granted(_) => {
+                tracing::info!(
+                    ?caller,
+                    node,
+                    ?departure,
+                    "an operator's request for a role change was granted"
+                );
+                None
+            }
+            DepartureProgress::Blocked(_) if departure == Departure::Drain => Some(AuditDetail::Verb("evict-pods")),
+            DepartureProgress::Blocked(_) => Some(AuditDetail::DryRun),
+        };
+        return Ok((detail.map(Extension), Json(progress)).into_response());
+    }
     let role_request = match action.as_str() {
         "promote" => RoleRequest::Promote,
         "demote" => RoleRequest::Demote,
@@ -49,7 +83,7 @@ pub async fn request_role(
             return Err(Failure::new(
                 ErrorKind::NotFound,
                 format!(
-                    "unknown request `{other}`: a node supports promote, demote, drain, quarantine, restore, remove, trust and excuse"
+                    "unknown request `{other}`: a node supports promote, demote, drain, quarantine, restore, remove, try-drain, try-remove, trust and excuse"
                 ),
             ));
         }
@@ -97,9 +131,6 @@ pub async fn finish_upgrade(
     NativeCaller(caller): NativeCaller,
 ) -> Result<Json<UpgradeFinished>, Failure> {
     tracing::info!(?caller, "an operator requested to finish the upgrade");
-    if let Some(check) = &face.may_finish_upgrade {
-        check().await?;
-    }
     Ok(Json(face.cluster.finish_upgrade().await?))
 }
 

@@ -15,6 +15,7 @@
 //! | `GET` `DELETE /v1/resources/{kind}/{name}` | get, delete |
 //! | `GET /v1/watch/{kind}` | watch, a line per event |
 //! | `POST /v1/nodes/{name}/{request}` | `promote` `demote` `drain` `quarantine` `restore` `remove` `trust` `excuse` |
+//! | `POST /v1/nodes/{name}/try-drain` `/v1/nodes/{name}/try-remove` | drain or remove, or say at once what that waits for |
 //! | `POST /v1/contacts` | let this node call another one, whose address no node knows |
 //! | `GET` `POST /v1/join-permits`, `DELETE /v1/join-permits/{id}` | list, create and revoke permits to join |
 //! | `DELETE /v1/join-permits/{id}/nodes` | revoke a permit, and remove the nodes that joined with it |
@@ -24,7 +25,9 @@
 //! | `GET /v1/frames` | the framed protocol, by upgrade |
 //! | `GET /metrics` | Prometheus' text format |
 //!
-//! `remove` does not wait for copies of the node's files and images: poll `GET /v1/content/last-copies` before it.
+//! `try-drain` evicts the Pods of Kubernetes first, and `drain` leaves them. `try-remove` answers `{"granted": …}` or
+//! `{"blocked": […]}`, and with `?force=true` nothing blocks it. `remove` waits a few seconds for the same blockers, and is
+//! then refused with 409.
 //!
 //! The modules `users`, `versions` and `audit` list their own routes, and `access` has the permission that each needs.
 
@@ -51,21 +54,16 @@ use axum::http::{Method, StatusCode, Uri};
 use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, get, post};
-use futures::future::BoxFuture;
 use revoada_core::error::ErrorKind;
 use revoada_core::limits::{FRAME_CONNECTIONS_MAX, SNAPSHOT_TRANSFERS_MAX};
 use revoada_store::ClusterAdmin;
 use revoada_store::access::CallerBackends;
-use revoada_store::admin::AdminError;
 use tokio::sync::{Semaphore, watch};
 
 pub use access::NativeCaller;
 pub use cluster_reads::boot_failed;
 pub use resources::ResourceOperations;
 pub use revoada_client::{Failure, FailureBody, Members, message};
-
-/// A check that has to pass before the feature level rises.
-pub type FinishPrecondition = Arc<dyn Fn() -> BoxFuture<'static, Result<(), AdminError>> + Send + Sync>;
 
 /// The native API of a node. Cloning it is cheap, and all clones share their limits.
 #[derive(Clone)]
@@ -76,7 +74,6 @@ pub struct NativeFace(Arc<NativeFaceParts>);
 pub struct NativeFaceParts {
     backends: CallerBackends,
     cluster: Arc<dyn ClusterAdmin>,
-    may_finish_upgrade: Option<FinishPrecondition>,
     metrics: Arc<dyn Fn() -> String + Send + Sync>,
     spool: Arc<PathBuf>,
     stopping: Option<watch::Receiver<bool>>,
@@ -99,7 +96,6 @@ impl NativeFace {
         Self(Arc::new(NativeFaceParts {
             backends,
             cluster,
-            may_finish_upgrade: None,
             metrics: Arc::new(String::new),
             spool: Arc::new(spool.into()),
             stopping: None,
@@ -117,13 +113,6 @@ impl NativeFace {
     #[must_use]
     pub fn with_metrics(mut self, text: impl Fn() -> String + Send + Sync + 'static) -> Self {
         Arc::make_mut(&mut self.0).metrics = Arc::new(text);
-        self
-    }
-
-    /// Refuses to finish an upgrade while `check` fails.
-    #[must_use]
-    pub fn with_finish_precondition(mut self, check: FinishPrecondition) -> Self {
-        Arc::make_mut(&mut self.0).may_finish_upgrade = Some(check);
         self
     }
 

@@ -7,8 +7,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use revoada_core::declaration::{FaceKind, UpstreamRegistry};
+use revoada_node::subsystem::SubsystemContext;
 
-use super::ContentDependencies;
+use crate::config::NodeConfig;
 use crate::engine_files::{containerd_advice, keep_for_containerd};
 
 /// The default socket of containerd.
@@ -25,15 +26,10 @@ pub(super) struct KubeletRuntime {
 
 impl KubeletRuntime {
     /// Returns none unless the node is one of Kubernetes, and alone on its machine.
-    pub fn of(node: &ContentDependencies<'_>) -> Option<Self> {
+    pub fn of(node: &SubsystemContext<'_>, config: &NodeConfig) -> Option<Self> {
         let declaration = node.cluster_file.declaration();
         let has_own_machine = !node.member.address().get().ip().is_loopback();
-        let configured = node
-            .options
-            .config
-            .kubernetes
-            .as_ref()
-            .and_then(|own| own.runtime.clone());
+        let configured = config.kubernetes.as_ref().and_then(|own| own.runtime.clone());
         (declaration.face().kind() == FaceKind::Kubernetes && has_own_machine).then(|| Self {
             socket: configured.unwrap_or_else(|| USUAL_SOCKET.into()),
             upstreams: declaration.strategy().content.upstream_registries(),

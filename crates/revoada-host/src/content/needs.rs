@@ -10,9 +10,9 @@ use revoada_content::{ContentError, ContentNeeds, NeededImage};
 use revoada_core::declaration::UpstreamRegistry;
 use revoada_core::error::{ErrorChain, ErrorKind};
 use revoada_core::keyspace::{KeyRange, KeyspaceView, RangeQuery, space};
+use revoada_node::subsystem::SubsystemContext;
 use revoada_store::{Consistency, Keyspace, ListRequest, StoreBackend};
 
-use super::ContentDependencies;
 use super::image_names::{FoundImageNames, needed};
 
 /// The most keys that are read at a time.
@@ -27,10 +27,10 @@ pub(super) struct DeclaredImages {
 }
 
 impl DeclaredImages {
-    pub fn new(node: &ContentDependencies<'_>) -> Self {
+    pub fn new(node: &SubsystemContext<'_>, resources: Arc<dyn StoreBackend>) -> Self {
         Self {
             keyspace: node.keyspace.clone(),
-            resources: node.resources.clone(),
+            resources,
             upstreams: node.cluster_file.declaration().strategy().content.upstream_registries(),
         }
     }

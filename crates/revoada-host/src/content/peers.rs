@@ -6,19 +6,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use bytes::Bytes;
+use futures::future::BoxFuture;
 use revoada_attest::NodeId;
 use revoada_content::ContentPeers;
 use revoada_core::roles::MemberLiveness;
 use revoada_mesh::addresses::AddressBook;
 use revoada_mesh::consensus::Consensus;
 use revoada_mesh::membership::GossipView;
+use revoada_mesh::runtime::Runtime;
 use revoada_mesh::transport::{FramedStream, NodeProtocol, NodeTransport};
 use revoada_node::member::ClusterMember;
+use revoada_node::subsystem::SubsystemRequest;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 /// The longest wait for a connection.
 const CONNECT_WAIT_MAX: Duration = Duration::from_secs(1);
+/// The longest wait for the leader's answer to a read.
+const ANSWER_WAIT_MAX: Duration = Duration::from_secs(2);
 
 pub(super) struct MemberPeers {
     consensus: Consensus,
@@ -117,8 +123,8 @@ impl ContentPeers for MemberPeers {
         self.consensus.leader()
     }
 
-    async fn ask_leader(&self, request: bytes::Bytes) -> Option<bytes::Bytes> {
-        super::reads::ask_leader(self.consensus.clone(), request).await
+    async fn ask_leader(&self, request: Bytes) -> Option<Bytes> {
+        ask_leader(self.consensus.clone(), request).await
     }
 
     async fn connect(&self, node: NodeId) -> io::Result<Box<dyn FramedStream>> {
@@ -131,4 +137,11 @@ impl ContentPeers for MemberPeers {
             .connect(address, Some(node), NodeProtocol::Content, CONNECT_WAIT_MAX);
         Ok(Box::new(Box::pin(connecting).await.map_err(io::Error::other)?.frames))
     }
+}
+
+/// Sends the read of a node that does not replicate. Generic and boxed, because only then does the compiler see that the future
+/// is `Send`.
+fn ask_leader<R: Runtime>(consensus: Consensus<R>, request: Bytes) -> BoxFuture<'static, Option<Bytes>> {
+    let verb = SubsystemRequest::ContentRecord.verb();
+    Box::pin(async move { consensus.ask_leader(verb, request, ANSWER_WAIT_MAX).await.ok() })
 }

@@ -13,8 +13,9 @@ use futures::future::BoxFuture;
 use revoada_content::ContentService;
 use revoada_core::Digest;
 use revoada_core::declaration::UpstreamRegistry;
-use revoada_jobs::{AskingNode, JobsService};
+use revoada_jobs::JobsService;
 use revoada_registry::{ImageRegistry, RegistryCode, RegistryError};
+use revoada_rpc::{AskingNode, NodeRpc};
 use tokio_util::sync::CancellationToken;
 
 use super::image_names::needed;
@@ -44,12 +45,12 @@ fn unavailable(why: impl std::fmt::Display) -> Response {
 pub(crate) fn forward_registry(
     options: &NodeOptions,
     cluster: Digest,
-    jobs: &JobsService,
+    rpc: &NodeRpc,
     stop: CancellationToken,
 ) -> BoxFuture<'static, ()> {
     let address = options.config.registry.clone().unwrap_or_default().address();
-    let (origins, jobs) = (options.listener_origins(), jobs.clone());
-    let answer: listener::RegistryHandler = Arc::new(move |_, request| Box::pin(forward(jobs.clone(), request)));
+    let (origins, rpc) = (options.listener_origins(), rpc.clone());
+    let answer: listener::RegistryHandler = Arc::new(move |_, request| Box::pin(forward(rpc.clone(), request)));
     Box::pin(async move {
         if let Some(address) = address {
             // Open connections end with this task, also when the node goes on as a trusted one.
@@ -61,7 +62,7 @@ pub(crate) fn forward_registry(
 }
 
 /// No body is forwarded: pulls have none, and the trusted node refuses everything else.
-async fn forward(jobs: JobsService, request: Request) -> Response {
+async fn forward(rpc: NodeRpc, request: Request) -> Response {
     let (mut parts, _) = request.into_parts();
     let mut headers = HeaderMap::new();
     for (name, value) in parts
@@ -77,7 +78,7 @@ async fn forward(jobs: JobsService, request: Request) -> Response {
     parts.headers = headers;
     parts.extensions.clear();
     let mut request = || Request::from_parts(parts.clone(), Body::empty());
-    Box::pin(jobs.ask_trusted(&mut request))
+    Box::pin(rpc.ask_trusted(&mut request))
         .await
         .unwrap_or_else(unavailable)
 }
@@ -92,12 +93,11 @@ pub(super) struct WorkRegistry {
 }
 
 impl WorkRegistry {
-    /// Answers from now on, until the jobs stop.
-    pub fn register(self) {
-        let jobs = self.jobs.clone();
+    /// Answers from now on, until the node stops.
+    pub fn register(self, rpc: &NodeRpc) {
         let handler =
             move |node, request| -> BoxFuture<'static, Response> { Box::pin(self.clone().answer(node, request)) };
-        jobs.extend(FORWARDED_PATH, Arc::new(handler));
+        rpc.route(FORWARDED_PATH, Arc::new(handler));
     }
 
     async fn answer(self, node: AskingNode, request: Request) -> Response {

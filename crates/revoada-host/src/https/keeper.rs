@@ -21,20 +21,17 @@ use revoada_mesh::consensus::{Consensus, ProposeError};
 use revoada_mesh::keyspace::WallClock;
 use revoada_mesh::membership::GossipView;
 use revoada_mesh::runtime::Runtime;
-use revoada_node::FEATURE_VERBS;
-use revoada_node::features::{NodeFeature, NodeFeatures};
-use revoada_node::member::ClusterMember;
 use revoada_node::stored_value::ParsedValueCache;
+use revoada_node::subsystem::{SubsystemContext, SubsystemRequest};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::authority::{HttpsAuthority, HttpsAuthorityChange, StoredHttpsAuthority};
-use super::{HttpsCertificateError, HttpsListener, NodeCertificates};
-use crate::options::NodeOptions;
+use super::{HttpsCertificateError, NodeCertificates};
 
 /// Number of the requests about the HTTPS API between nodes.
-const HTTPS: u8 = FEATURE_VERBS[3];
+const HTTPS: u8 = SubsystemRequest::Https.verb();
 const ASK_MAX: Duration = Duration::from_millis(limits::STATUS_MS_MAX);
 
 /// A request to another node.
@@ -147,21 +144,15 @@ pub(crate) struct HttpsKeeper {
 }
 
 impl HttpsKeeper {
-    pub(crate) fn new(
-        options: &NodeOptions,
-        member: &ClusterMember,
-        cluster_file: &Arc<ClusterFile>,
-        view: watch::Receiver<GossipView>,
-        listener: Option<&HttpsListener>,
-    ) -> Arc<Self> {
-        let certificates = listener.map(|listener| listener.certificates.clone());
+    pub(super) fn new(node: &SubsystemContext<'_>, certificates: Option<Arc<NodeCertificates>>) -> Arc<Self> {
+        let member = node.member;
         Arc::new(Self {
-            cluster_file: cluster_file.clone(),
+            cluster_file: node.cluster_file.clone(),
             key: member.key().clone(),
             consensus: member.consensus().clone(),
             address: member.address().clone(),
-            view,
-            clock_ms: options.clock_ms.clone(),
+            view: node.view.clone(),
+            clock_ms: node.clock_ms.clone(),
             authority: Mutex::new(certificates.as_ref().and_then(|node| node.issued().authority.clone())),
             certificates,
             adopted: tokio::sync::Mutex::new(0),
@@ -170,10 +161,15 @@ impl HttpsKeeper {
         })
     }
 
-    /// Returns a node's features with the one that answers for this keeper.
-    pub(crate) fn added_to(self: &Arc<Self>, features: &NodeFeatures) -> NodeFeatures {
-        let own: Arc<dyn NodeFeature> = Arc::new(HttpsFeature(self.clone()));
-        features.iter().cloned().chain([own]).collect()
+    /// Answers the request of another node; none if it cannot be read.
+    pub(super) fn answer_node(self: Arc<Self>, body: &Bytes) -> Option<BoxFuture<'static, Bytes>> {
+        let request = serde_json::from_slice(body).ok()?;
+        Some(Box::pin(async move {
+            let answer = self.answer(request).await;
+            serde_json::to_vec(&answer)
+                .expect("an answer has string keys only")
+                .into()
+        }))
     }
 
     /// Runs for ever.
@@ -447,23 +443,5 @@ impl HttpsKeeper {
                 }))
             }
         }
-    }
-}
-
-/// Answers the requests of other nodes.
-struct HttpsFeature(Arc<HttpsKeeper>);
-
-impl NodeFeature for HttpsFeature {
-    fn answer(&self, verb: u8, body: &Bytes) -> Option<BoxFuture<'static, Bytes>> {
-        if verb != HTTPS {
-            return None;
-        }
-        let (keeper, request) = (self.0.clone(), serde_json::from_slice(body).ok()?);
-        Some(Box::pin(async move {
-            let answer = keeper.answer(request).await;
-            serde_json::to_vec(&answer)
-                .expect("an answer has string keys only")
-                .into()
-        }))
     }
 }

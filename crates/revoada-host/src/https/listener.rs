@@ -14,10 +14,9 @@ use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
 use super::names::CertificateNames;
-use super::{HttpsCertificateError, NodeCertificates};
+use super::{HttpsCertificateError, KubernetesGateway, NodeCertificates};
 use crate::bind::bind;
 use crate::boot::BootError;
-use crate::kubernetes::KubernetesGateway;
 use crate::listen::{
     ConnectionCredentials, HANDSHAKE_MAX, ListenerCaller, ListenerOrigins, ServiceSlot, answer, http_server,
 };

@@ -14,11 +14,13 @@
 
 mod authority;
 mod certificates;
+mod gateway;
 mod issuer;
 mod keeper;
 mod listener;
 mod names;
 mod routes;
+mod subsystem;
 #[cfg(test)]
 mod tests;
 
@@ -29,9 +31,9 @@ use revoada_net::tls::TlsError;
 use revoada_node::sealed_secret::SealError;
 
 pub(crate) use certificates::NodeCertificates;
-pub(crate) use keeper::HttpsKeeper;
+pub(crate) use gateway::KubernetesGateway;
 pub(crate) use listener::HttpsListener;
-pub(crate) use routes::routes;
+pub(crate) use subsystem::HttpsSubsystem;
 
 /// A certificate of the HTTPS API could not be created, read or stored.
 #[derive(Debug, thiserror::Error)]

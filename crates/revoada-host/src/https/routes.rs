@@ -20,7 +20,7 @@ use revoada_store::admin::https::{
 use revoada_store::admin::{ClusterAdmin, NodeStatus};
 use tokio::time::{Instant, sleep};
 
-use super::HttpsKeeper;
+use super::keeper::HttpsKeeper;
 use crate::listen::error_response;
 
 #[derive(Clone)]

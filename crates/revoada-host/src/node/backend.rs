@@ -1,16 +1,13 @@
 //! Opens the backend of a node, with its audit log.
 
-use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 use axum::Router;
 use revoada_core::cluster_file::ClusterFile;
 use revoada_core::declaration::BackendConfig;
-use revoada_mesh::keyspace::{RAFT_CAPABILITIES, RaftKeyspace, WallClock};
-use revoada_node::AuditPages;
+use revoada_mesh::keyspace::{RAFT_CAPABILITIES, RaftKeyspace};
 use revoada_node::backend_health::check_reachability;
-use revoada_node::features::{NodeFeature, NodeFeatures};
-use revoada_store::audit::{AuditLog, AuditedBackend, CHANGES_LOG_FOLDER, FULL_LOG_FILE, read_page};
+use revoada_store::audit::{AuditLog, AuditedBackend, CHANGES_LOG_FOLDER, FULL_LOG_FILE};
 use revoada_store::{FolderBackend, FolderConfig, KeyspaceBackend, MemoryBackend, StoreBackend};
 
 use crate::backends::OpenedBackend;
@@ -76,17 +73,6 @@ pub(super) async fn open(
         routes: opened.routes,
         store: Arc::new(AuditedBackend::new(opened.store, log, &options.config.name)),
     })
-}
-
-/// Adds the feature that serves the audit logs in `folder` to all nodes.
-pub(super) fn with_audit_pages(features: &NodeFeatures, folder: &Path, clock_ms: WallClock) -> NodeFeatures {
-    let folder: Arc<Path> = folder.into();
-    let pages: Arc<dyn NodeFeature> = Arc::new(AuditPages(Box::new(move |query| {
-        let (folder, query) = (Arc::clone(&folder), query.by_clock(clock_ms()));
-        let read = tokio::task::spawn_blocking(move || read_page(&folder, &query));
-        Box::pin(async move { read.await.unwrap_or_else(|error| Err(std::io::Error::other(error))) })
-    })));
-    features.iter().cloned().chain([pages]).collect()
 }
 
 async fn open_declared(

@@ -18,9 +18,7 @@ use super::REMOVED_FILE;
 use crate::access::ACCESS_FILE;
 use crate::boot::BootError;
 use crate::config::{JobsConfig, NodeConfig};
-use crate::content::CONTENT_FOLDER;
-use crate::kubernetes::FENCE_FILE;
-use crate::rollout::PROGRAMS_FOLDER;
+use crate::folder_entries::{CONTENT_FOLDER, FENCE_FILE, PROGRAMS_FOLDER};
 
 /// The file with the digest of the cluster that owns the folder.
 const CLUSTER_FILE: &str = "cluster";

@@ -4,7 +4,6 @@
 //! refuses everything that concerns the cluster. Rejected: forwarding requests to a member, which would have to trust
 //! this node about who is asking.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::body::Bytes;
@@ -13,13 +12,13 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use revoada_core::cluster_file::ClusterFile;
-use revoada_core::declaration::{ClusterDeclaration, FaceSpec};
+use revoada_core::declaration::FaceSpec;
 use revoada_core::error::ErrorKind;
 use revoada_mesh::addresses::OwnAddress;
 use revoada_mesh::identity;
-use revoada_mesh::transport::{NodeProtocol, NodeTransport};
+use revoada_mesh::transport::NodeTransport;
 use revoada_node::generation;
+use revoada_node::subsystem::SubsystemStop;
 use revoada_node::tasks::panicked;
 use revoada_node::untrusted::{UntrustedEnd, UntrustedMembership, UntrustedNode, UntrustedOptions};
 use revoada_store::admin::untrusted::{LOCAL_STATUS_PATH, LocalUntrustedStatus};
@@ -33,9 +32,9 @@ use super::listeners::NodeListener;
 use super::retry::ServicesFailure;
 use crate::addresses::{self, ConfiguredAddresses};
 use crate::boot::BootError;
-use crate::jobs::{MirroredRegistries, NodeJobs};
 use crate::listen::ServiceSlot;
 use crate::options::NodeOptions;
+use crate::subsystems::NodeSubsystems;
 
 /// The parts of an untrusted node that its control socket uses.
 struct UntrustedParts {
@@ -74,7 +73,11 @@ pub(super) async fn run(
     let key = identity::load(&config.folder.join("node.key")).map_err(BootError::Key)?;
     let membership = UntrustedMembership::read(&*options.log.files, &config.folder);
     let membership = membership.map_err(failed("read", UntrustedMembership::FILE))?;
-    let region = region(&cluster_file, &membership);
+    // None if the cluster no longer declares the Nomad API.
+    let region = match &membership.declaration(&cluster_file).face().spec {
+        FaceSpec::Nomad { region } => Some(region.clone()),
+        _ => None,
+    };
     let generation = generation::next(
         &*options.log.files,
         &config.folder.join("generation"),
@@ -98,31 +101,32 @@ pub(super) async fn run(
     let node = Arc::new(UntrustedNode::new(node_options, membership));
     let listener = NodeListener::open(None, config.listen).await?;
     let transport = Arc::new(NodeTransport::new(&key, node.clone()).map_err(BootError::Tls)?);
-    let (mut tasks, mut handlers, mut jobs) = (JoinSet::new(), BTreeMap::new(), None);
+    let mut tasks = JoinSet::new();
+    #[cfg_attr(
+        not(feature = "jobs"),
+        expect(unused_mut, reason = "all its subsystems are for jobs")
+    )]
+    let mut subsystems = NodeSubsystems::default();
     if let Some(region) = region {
-        let (upstreams, node, transport) = (upstreams(options, &cluster_file), node.clone(), transport.clone());
-        let started = NodeJobs::start_untrusted(
-            config,
-            cluster_file.digest(),
-            &region,
-            &address,
-            upstreams,
-            node,
-            transport,
-        )
-        .await?;
-        #[cfg(all(feature = "content", feature = "jobs"))]
-        tasks.spawn(crate::content::forward_registry(
-            options,
-            cluster_file.digest(),
-            started.service(),
-            stop.clone(),
-        ));
-        handlers.insert(NodeProtocol::Work, started.handler());
-        tasks.spawn(crate::rollout::follow_untrusted(options, &cluster_file, &started));
-        tasks.spawn(jobs.insert(started).run(stop.clone()));
+        #[cfg(feature = "jobs")]
+        {
+            let work = super::untrusted_work::UntrustedWork {
+                options,
+                cluster_file: &cluster_file,
+                region: &region,
+                address: address.get().ip(),
+                node: node.clone(),
+                transport: transport.clone(),
+            };
+            work.start(&mut subsystems, &mut tasks, stop).await?;
+        }
+        #[cfg(not(feature = "jobs"))]
+        return Err(BootError::Unsupported {
+            what: format!("an untrusted node only runs the jobs of the region {region}, and this build has no jobs"),
+        });
     }
-    tasks.spawn(transport.clone().serve(listener, handlers));
+    subsystems.run(&mut tasks, stop);
+    tasks.spawn(transport.clone().serve(listener, subsystems.protocols()));
     tasks.spawn(addresses::watch_untrusted(
         seeds,
         address,
@@ -146,43 +150,15 @@ pub(super) async fn run(
             UntrustedEnd::Trusted => UntrustedOutcome::Trusted,
         },
     };
+    subsystems.wind_down().await;
     tasks.shutdown().await;
     transport.end_all();
-    if let Some(jobs) = jobs {
-        jobs.stop(matches!(ended, UntrustedOutcome::Removed)).await;
-    }
+    let reason = match ended {
+        UntrustedOutcome::Removed => SubsystemStop::Removed,
+        _ => SubsystemStop::MayRestart,
+    };
+    subsystems.stop(reason).await;
     Ok(ended)
-}
-
-/// Returns the region of the jobs; none if the cluster no longer declares the Nomad API.
-fn region(cluster_file: &ClusterFile, membership: &UntrustedMembership) -> Option<String> {
-    match &declaration(cluster_file, membership).face().spec {
-        FaceSpec::Nomad { region } => Some(region.clone()),
-        _ => None,
-    }
-}
-
-/// Returns the newest declaration that the node has received.
-fn declaration(cluster_file: &ClusterFile, membership: &UntrustedMembership) -> ClusterDeclaration {
-    let changed = membership.directory.declared.as_ref();
-    let changed = changed.and_then(|declared| cluster_file.read_declaration(&declared.change.text).ok());
-    changed.unwrap_or_else(|| cluster_file.declaration().clone())
-}
-
-/// The services of an untrusted node run on when the declaration changes, so each call reads it again.
-fn upstreams(options: &NodeOptions, cluster_file: &ClusterFile) -> MirroredRegistries {
-    let (files, folder, cluster_file) = (
-        options.log.files.clone(),
-        options.config.folder.clone(),
-        cluster_file.clone(),
-    );
-    Arc::new(move || match UntrustedMembership::read(&*files, &folder) {
-        Ok(membership) => declaration(&cluster_file, &membership)
-            .strategy()
-            .content
-            .upstream_registries(),
-        Err(_) => Vec::new(),
-    })
 }
 
 fn routes(parts: UntrustedParts) -> Router {

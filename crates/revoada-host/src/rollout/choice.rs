@@ -13,8 +13,8 @@ use revoada_net::durable_file::{self, FileReaders};
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 
-use super::PROGRAMS_FOLDER;
 use super::model::ProgramDescription;
+use crate::folder_entries::PROGRAMS_FOLDER;
 
 static LAUNCHER: OnceLock<ProgramLauncher> = OnceLock::new();
 

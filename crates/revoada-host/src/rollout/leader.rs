@@ -13,14 +13,14 @@ use revoada_attest::NodeId;
 use revoada_content::{ContentError, ContentService};
 use revoada_core::FeatureLevel;
 use revoada_core::error::{ErrorChain, ErrorKind};
-use revoada_core::keyspace::Revision;
 use revoada_core::machine::ReplicatedState;
 use revoada_core::roles::MemberLiveness;
 use revoada_core::timestamp::milliseconds;
 use revoada_mesh::consensus::Consensus;
 use revoada_mesh::keyspace::WallClock;
+use revoada_node::outdated_members;
 use revoada_store::ClusterAdmin;
-use revoada_store::admin::NodeStatus;
+use revoada_store::admin::{ClusterStatus, NodeStatus};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -29,17 +29,12 @@ use super::limits::{
     TRIAL_MIN, WAKE_WAIT_MAX, WAKES_AT_ONCE,
 };
 use super::model::{
-    RECORD, RolloutCall, RolloutFailure, RolloutNodeState, RolloutNodeStatus, RolloutOrder, RolloutPhase,
-    RolloutRecord, RolloutReport, RolloutRequest, RolloutStatus, RolloutStep, SignedRelease,
+    RolloutCall, RolloutFailure, RolloutNodeState, RolloutNodeStatus, RolloutOrder, RolloutPhase, RolloutRecord,
+    RolloutReport, RolloutRequest, RolloutStatus, RolloutStep, SignedRelease,
 };
 use super::plan::{self, RestartRank, RolloutClusterView, RolloutNodeView};
+use super::records::StoredRollout;
 use super::service::{catch_up, send};
-
-/// The record, with the revision at which it was read.
-pub(super) struct StoredRollout {
-    pub record: RolloutRecord,
-    revision: Revision,
-}
 
 /// The last report of a node.
 struct ReportingNode {
@@ -124,52 +119,40 @@ impl RolloutLeader {
 
     /// Advances the record. Returns true if nothing is left to do.
     async fn decide(&self) -> Result<bool, ContentError> {
-        let Some(StoredRollout { record, revision }) = self.read().await? else {
+        let stored = self.read().await?;
+        let Some(record) = &stored.record else {
             return Ok(true);
         };
-        let cluster = self.observe(&record).await?;
-        let next = plan::advance(&record, &cluster);
-        if next != record {
+        let cluster = self.observe(record, stored.feature_level).await?;
+        let next = plan::advance(record, &cluster);
+        if next != *record {
             tracing::info!(phase = ?next.phase, turns = next.turns.len(), failure = ?next.failure, refused = ?next.refused, "the rollout continues");
-            self.write(&next, revision).await?;
+            self.write(&next, &stored).await?;
         } else if !record.phase.has_ended() {
             self.wake_unknown(&cluster).await;
         }
         Ok(next.phase.has_ended() && next.turns.is_empty())
     }
 
-    pub async fn read(&self) -> Result<Option<StoredRollout>, ContentError> {
+    pub async fn read(&self) -> Result<StoredRollout, ContentError> {
         let is_too_early = || self.feature_level() < FeatureLevel::CONTENT.number();
         if is_too_early() {
             // A node that has just started may not have applied the level yet.
             catch_up(self.consensus.clone()).await?;
         }
         if is_too_early() {
-            return Ok(None);
+            return Ok(StoredRollout::default());
         }
-        let Some(stored) = self.content.record(RECORD).await? else {
-            return Ok(None);
-        };
-        let record = serde_json::from_slice(&stored.value).map_err(|error| {
-            let message = format!("this version cannot read the rollout record: {error}");
-            ContentError::new(ErrorKind::Unsupported, message)
-        })?;
-        let revision = stored.revision;
-        Ok(Some(StoredRollout { record, revision }))
+        StoredRollout::read(&self.content, self.feature_level()).await
     }
 
-    async fn write(&self, record: &RolloutRecord, revision: Revision) -> Result<(), ContentError> {
-        let value = serde_json::to_vec(record).expect("a record has string keys only");
-        let is_written = self
-            .content
-            .replace_record(RECORD, revision, Some(value.into()))
-            .await?;
+    async fn write(&self, record: &RolloutRecord, before: &StoredRollout) -> Result<(), ContentError> {
+        let written = before.write(&self.content, record).await;
         self.due.notify_one();
-        let raced = || ContentError::new(ErrorKind::Unavailable, "the rollout has just changed: try again");
-        is_written.then_some(()).ok_or_else(raced)
+        written
     }
 
-    pub fn feature_level(&self) -> u32 {
+    fn feature_level(&self) -> u32 {
         self.consensus.read(|state| state.feature_level().number())
     }
 
@@ -195,9 +178,13 @@ impl RolloutLeader {
         look(&mut reports)
     }
 
-    async fn observe(&self, record: &RolloutRecord) -> Result<RolloutClusterView, ContentError> {
+    async fn cluster_status(&self) -> Result<ClusterStatus, ContentError> {
         let status = self.admin.status().await;
-        let status = status.map_err(|error| ContentError::new(error.kind(), ErrorChain(&error).to_string()))?;
+        status.map_err(|error| ContentError::new(error.kind(), ErrorChain(&error).to_string()))
+    }
+
+    async fn observe(&self, record: &RolloutRecord, feature_level: u32) -> Result<RolloutClusterView, ContentError> {
+        let status = self.cluster_status().await?;
         let view = |id, name: &str, rank, is_alive| RolloutNodeView {
             id,
             name: name.to_owned(),
@@ -235,7 +222,7 @@ impl RolloutLeader {
         Ok(RolloutClusterView {
             nodes,
             are_voters_caught_up: redundancy.voters_caught_up >= redundancy.voters,
-            feature_level: self.feature_level(),
+            feature_level,
         })
     }
 
@@ -274,12 +261,13 @@ impl RolloutLeader {
     /// Notes a node's report, and returns its next step.
     pub async fn answer(&self, node: NodeId, report: RolloutReport) -> Result<RolloutOrder, ContentError> {
         let pause_ms = milliseconds(self.pause());
-        let Some(StoredRollout { record, .. }) = self.read().await? else {
+        let stored = self.read().await?;
+        let Some(record) = stored.record else {
             let step = RolloutStep::Rest;
             return Ok(RolloutOrder { step, pause_ms });
         };
         let state = record.state_of(report);
-        let step = plan::step(&record, self.has_turn(&record, node), &state, self.feature_level());
+        let step = plan::step(&record, self.has_turn(&record, node), &state, stored.feature_level);
         if step != RolloutStep::Rest || !record.phase.has_ended() {
             self.due.notify_one();
         }
@@ -291,14 +279,18 @@ impl RolloutLeader {
     }
 
     pub async fn status(&self) -> Result<Option<RolloutStatus>, ContentError> {
-        let Some(StoredRollout { record, .. }) = self.read().await? else {
+        self.status_of(&self.read().await?).await
+    }
+
+    async fn status_of(&self, stored: &StoredRollout) -> Result<Option<RolloutStatus>, ContentError> {
+        let Some(record) = stored.record.clone() else {
             return Ok(None);
         };
-        let mut cluster = self.observe(&record).await?;
+        let mut cluster = self.observe(&record, stored.feature_level).await?;
         // After its end, a new leader has no reports.
         if record.phase.has_ended() && self.wake_unknown(&cluster).await {
             sleep(REPORT_PAUSE_MIN).await;
-            cluster = self.observe(&record).await?;
+            cluster = self.observe(&record, stored.feature_level).await?;
         }
         let is_between_turns = !record.phase.has_ended() && record.turns.is_empty();
         let held_up = cluster.held_up().filter(|_| is_between_turns);
@@ -338,7 +330,7 @@ impl RolloutLeader {
             return Err(ContentError::new(ErrorKind::Invalid, message));
         }
         let before = self.read().await?;
-        if let Some(StoredRollout { record, .. }) = before.as_ref().filter(|one| !one.record.phase.has_ended()) {
+        if let Some(record) = before.record.as_ref().filter(|record| !record.phase.has_ended()) {
             let is_same = record.release.program.address == request.address && !record.phase.is_backward();
             let message = "another rollout is in progress: `revoada upgrade status` shows it";
             let refusal = || ContentError::new(ErrorKind::Conflict, message);
@@ -346,7 +338,7 @@ impl RolloutLeader {
         }
         let missing = || ContentError::new(ErrorKind::NotFound, format!("there is no file {}", request.address));
         let program = self.content.file(request.address).await?.ok_or_else(missing)?;
-        let id_min = before.as_ref().map_or(1, |before| before.record.last_id() + 1);
+        let id_min = before.record.as_ref().map_or(1, |before| before.last_id() + 1);
         let mut record = RolloutRecord {
             keeps: vec![program.address],
             release: SignedRelease {
@@ -358,23 +350,47 @@ impl RolloutLeader {
             },
             continues: None,
             phase: RolloutPhase::Preparing,
-            feature_level: self.feature_level(),
+            feature_level: before.feature_level,
             version: String::new(),
             turns: Vec::new(),
             failure: None,
             suspended: None,
             refused: None,
         };
-        let revision = before.as_ref().map_or(0, |before| before.revision);
-        if let Some(before) = before {
-            record.follow_on(before.record);
+        if let Some(before) = before.record.clone() {
+            record.follow_on(before);
         }
-        self.write(&record, revision).await
+        self.write(&record, &before).await
+    }
+
+    /// Makes sure that no node goes back to a program below `level`, which `upgrade finish` is about to raise the cluster to.
+    pub async fn end_rollbacks(&self, level: FeatureLevel) -> Result<(), ContentError> {
+        let stored = self.read().await?;
+        if self
+            .status_of(&stored)
+            .await?
+            .is_some_and(|status| status.is_unsettled())
+        {
+            let message =
+                "a rollout is running, and its nodes may have to roll back: `revoada upgrade status` shows it";
+            return Err(ContentError::new(ErrorKind::Conflict, message));
+        }
+        let has_rollouts = stored.feature_level >= FeatureLevel::CONTENT.number();
+        if !has_rollouts || stored.feature_level >= level.number() {
+            return Ok(());
+        }
+        // After the read, so that no node has gone back unseen. A finish that fails must leave the way back open.
+        let upgrade = self.cluster_status().await?.cluster.upgrade;
+        if let Some(outdated) = upgrade.as_ref().and_then(outdated_members) {
+            return Err(ContentError::new(ErrorKind::Conflict, outdated));
+        }
+        stored.decide_level(&self.content, level.number()).await
     }
 
     /// Sends all nodes back to the programs that they ran before the last rollout.
     pub async fn revert(&self) -> Result<(), ContentError> {
-        let Some(StoredRollout { mut record, revision }) = self.read().await? else {
+        let stored = self.read().await?;
+        let Some(mut record) = stored.record.clone() else {
             let message = "there is nothing to roll back: `revoada upgrade --to` has never run in this cluster";
             return Err(ContentError::new(ErrorKind::NotFound, message));
         };
@@ -386,9 +402,13 @@ impl RolloutLeader {
             let message = "the upgrade is finished: the previous binary cannot read the cluster's data any more";
             return Err(ContentError::new(ErrorKind::Conflict, message));
         }
+        if stored.feature_level > record.feature_level {
+            let message = "`revoada upgrade finish` has begun, and cannot be undone: run it again";
+            return Err(ContentError::new(ErrorKind::Conflict, message));
+        }
         let why = "an operator has rolled it back".to_owned();
         record.revert(RolloutFailure { node: None, why });
-        self.write(&record, revision).await
+        self.write(&record, &stored).await
     }
 }
 

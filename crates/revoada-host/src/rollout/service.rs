@@ -6,7 +6,8 @@
 //! | `POST /v1/rollout` | starts one |
 //! | `POST /v1/rollout/revert` | sends the nodes back |
 
-use std::sync::{Arc, OnceLock, Weak};
+use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -23,99 +24,58 @@ use revoada_core::error::ErrorKind;
 use revoada_core::timestamp::milliseconds;
 use revoada_mesh::consensus::{Consensus, ProposeError};
 use revoada_mesh::runtime::Runtime;
-use revoada_node::features::{NodeFeature, NodeFeatures};
-use revoada_store::admin::AdminError;
+use revoada_node::hooks::SupervisedComponents;
+use revoada_node::subsystem::{LeaderRefusal, Subsystem, SubsystemContext, SubsystemRequest};
 use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 
 use super::choice::{ProgramFolder, launcher};
 use super::follower::{EMBEDDED, RolloutFollower, RolloutSource};
 use super::leader::RolloutLeader;
 use super::limits::{REPORT_PAUSE_MAX, REQUEST_WAIT_MAX, TRUSTED_REST_PAUSES};
 use super::model::{RolloutAnswer, RolloutCall, RolloutNodeState, RolloutOrder, RolloutReport, RolloutStep};
-use super::{RolloutDependencies, StartedRollout};
-use crate::faces::UpgradeFinishCheck;
+use crate::content::NodeContent;
+use crate::host_context::HostContext;
 use crate::listen::error_response;
 
 /// The number of a [`RolloutCall`] among the requests between nodes.
-pub(super) const ROLLOUT_VERB: u8 = revoada_node::FEATURE_VERBS[4];
+pub(super) const ROLLOUT_VERB: u8 = SubsystemRequest::Rollout.verb();
 
-/// The rollouts of a trusted node. It answers other nodes once it is started, and does not keep the node's parts alive.
-#[derive(Clone, Default)]
-pub(crate) struct NodeRollout(Arc<OnceLock<Weak<RolloutService>>>);
+/// The rollouts of a trusted node.
+#[derive(Clone)]
+pub(crate) struct NodeRollout {
+    /// None on a node without content, which only reports that it takes part in no rollout.
+    service: Option<Arc<RolloutService>>,
+    folder: PathBuf,
+    components: SupervisedComponents,
+}
 
 impl NodeRollout {
-    /// Returns a node's features with this one.
-    pub fn added_to(&self, features: &NodeFeatures) -> NodeFeatures {
-        let own: Arc<dyn NodeFeature> = Arc::new(self.clone());
-        features.iter().cloned().chain([own]).collect()
-    }
-
-    /// Returns the routes and the task. A node without content only reports that it takes part in no rollout.
-    pub fn start(&self, node: RolloutDependencies<'_>) -> StartedRollout {
-        let service = node.content.map(|content| {
-            Arc::new(RolloutService {
-                leader: RolloutLeader::new(
-                    node.member.key().id(),
-                    node.member.consensus().clone(),
-                    content.service().clone(),
-                    node.admin.clone(),
-                    node.options.clock_ms.clone(),
-                ),
-            })
+    pub fn new(node: &SubsystemContext<'_>, host: &HostContext<'_>, content: Option<&NodeContent>) -> Self {
+        let service = content.map(|content| {
+            let leader = RolloutLeader::new(
+                node.member.key().id(),
+                node.member.consensus().clone(),
+                content.service().clone(),
+                node.admin.clone(),
+                node.clock_ms.clone(),
+            );
+            Arc::new(RolloutService { leader })
         });
-        let routes = Router::new()
-            .route("/v1/rollout", get(status).post(start))
-            .route("/v1/rollout/revert", post(revert))
-            .with_state(self.clone());
-        let Some(service) = service else {
-            let task = Box::pin(async {});
-            return StartedRollout { routes, task };
-        };
-        self.0.get_or_init(|| Arc::downgrade(&service));
         #[cfg(feature = "jobs")]
-        if let Some(jobs) = node.jobs {
-            super::untrusted::serve(jobs, self.clone());
+        if let Some(service) = &service {
+            super::untrusted::serve(&node.rpc, service.clone());
         }
-        let folder = ProgramFolder::of(&node.options.config.folder);
-        let follow = RolloutFollower::run(service.clone(), folder, node.components);
-        let task = Box::pin(async move {
-            futures::join!(Box::pin(service.leader.run()), Box::pin(follow));
-        });
-        StartedRollout { routes, task }
-    }
-
-    /// Returns the check that no rollout is running.
-    pub fn finish_check(&self) -> UpgradeFinishCheck {
-        let rollout = self.clone();
-        Arc::new(move || Box::pin(rollout.clone().may_finish_upgrade()))
-    }
-
-    async fn may_finish_upgrade(self) -> Result<(), AdminError> {
-        // A node without content.
-        if self.0.get().is_none() {
-            return Ok(());
-        }
-        let refused = |kind, why: &str| AdminError::ByLeader {
-            kind,
-            what: format!("the upgrade cannot be finished: {why}"),
-        };
-        let service = self.service().map_err(|error| refused(error.kind, &error.message))?;
-        let has_rollouts = service.leader.feature_level() >= FeatureLevel::CONTENT.number();
-        match service.call_leader(RolloutCall::Status).await {
-            Ok(RolloutAnswer::Status(Some(status))) if status.is_unsettled() => Err(refused(
-                ErrorKind::Conflict,
-                "a rollout is running, and its nodes may have to roll back: `revoada upgrade status` shows it",
-            )),
-            Err(error) if has_rollouts && error.kind != ErrorKind::Unsupported => {
-                Err(refused(error.kind, &error.message))
-            }
-            _ => Ok(()),
+        Self {
+            service,
+            folder: node.folder.to_owned(),
+            components: host.components.clone(),
         }
     }
 
-    pub(super) fn service(&self) -> Result<Arc<RolloutService>, ContentError> {
-        let service = self.0.get().and_then(Weak::upgrade);
-        service.ok_or_else(|| ContentError::new(ErrorKind::Unavailable, "this node is starting or stopping"))
+    fn service(&self) -> Result<Arc<RolloutService>, ContentError> {
+        let absent = || ContentError::new(ErrorKind::Unavailable, "this node takes part in no rollout");
+        self.service.clone().ok_or_else(absent)
     }
 
     async fn respond(&self, call: RolloutCall) -> Response {
@@ -145,9 +105,37 @@ async fn revert(State(node): State<NodeRollout>) -> Response {
     node.respond(RolloutCall::Revert).await
 }
 
-impl NodeFeature for NodeRollout {
-    fn answer(&self, verb: u8, body: &Bytes) -> Option<BoxFuture<'static, Bytes>> {
-        if verb != ROLLOUT_VERB {
+#[async_trait]
+impl Subsystem for NodeRollout {
+    fn name(&self) -> &'static str {
+        "rollout"
+    }
+
+    fn routes(&self) -> Router {
+        Router::new()
+            .route("/v1/rollout", get(status).post(start))
+            .route("/v1/rollout/revert", post(revert))
+            .with_state(self.clone())
+    }
+
+    async fn run(&self, _: CancellationToken) {
+        let Some(service) = &self.service else { return };
+        let follow = RolloutFollower::run(
+            service.clone(),
+            ProgramFolder::of(&self.folder),
+            self.components.clone(),
+        );
+        futures::join!(Box::pin(service.leader.run()), Box::pin(follow));
+    }
+
+    async fn prepare_level(&self, level: FeatureLevel) -> Result<(), LeaderRefusal> {
+        let Some(service) = &self.service else { return Ok(()) };
+        let ended = service.leader.end_rollbacks(level).await;
+        ended.map_err(|error| LeaderRefusal::new(error.kind, error.message))
+    }
+
+    fn answer(&self, request: SubsystemRequest, body: &Bytes) -> Option<BoxFuture<'static, Bytes>> {
+        if request != SubsystemRequest::Rollout {
             return None;
         }
         let (service, call) = (self.service(), serde_json::from_slice(body).ok()?);

@@ -1,4 +1,4 @@
-//! Rollouts for untrusted nodes, which report and fetch through a trusted one, on the links of their work.
+//! Rollouts for untrusted nodes, which report and fetch through a trusted one, by calls between nodes.
 //!
 //! No trusted node wakes them, so they also report at rest, every few seconds. Rejected: a request that waits for the next
 //! rollout. Each would hold a place on two nodes for ever.
@@ -20,10 +20,10 @@ use revoada_attest::NodeId;
 use revoada_content::{BlobInfo, BlobStream, ContentError};
 use revoada_core::cluster_file::ClusterFile;
 use revoada_core::error::{ErrorChain, ErrorKind};
-use revoada_jobs::JobsService;
 use revoada_mesh::files::NodeFileSystem;
 use revoada_net::http_body::read_within;
 use revoada_node::untrusted::UntrustedMembership;
+use revoada_rpc::NodeRpc;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
@@ -32,8 +32,7 @@ use super::follower::{RolloutFollower, RolloutSource};
 use super::limits::REQUEST_WAIT_MAX;
 use super::model::{RolloutOrder, RolloutReport};
 use super::prepare::blocking;
-use super::service::NodeRollout;
-use crate::jobs::NodeJobs;
+use super::service::RolloutService;
 use crate::listen::error_response;
 use crate::options::NodeOptions;
 
@@ -48,8 +47,8 @@ const MESSAGE_BYTES_MAX: usize = 64 * 1024;
 const REST_FACTOR: u32 = 8;
 
 /// Answers the requests of untrusted nodes.
-pub(super) fn serve(jobs: &NodeJobs, rollout: NodeRollout) {
-    jobs.service().extend(
+pub(super) fn serve(rpc: &NodeRpc, rollout: Arc<RolloutService>) {
+    rpc.route(
         PREFIX,
         Arc::new(move |node, request| {
             let rollout = rollout.clone();
@@ -61,16 +60,15 @@ pub(super) fn serve(jobs: &NodeJobs, rollout: NodeRollout) {
     );
 }
 
-async fn answer(rollout: &NodeRollout, node: NodeId, request: Request) -> Result<Response, ContentError> {
-    let service = rollout.service()?;
+async fn answer(service: &RolloutService, node: NodeId, request: Request) -> Result<Response, ContentError> {
     let missing = || ContentError::new(ErrorKind::NotFound, "there is no such rollout");
     if request.uri().path() == REPORT_PATH {
         let report = read_json(request.into_body()).await?;
         return Ok(Json(service.forward(node, report).await?).into_response());
     }
-    let stored = service.leader.read().await?;
-    let stored = stored.filter(|stored| request.uri().path() == PROGRAM_PATH && !stored.record.phase.is_backward());
-    let program = stored.ok_or_else(missing)?.record.release.program;
+    let record = service.leader.read().await?.record;
+    let record = record.filter(|record| request.uri().path() == PROGRAM_PATH && !record.phase.is_backward());
+    let program = record.ok_or_else(missing)?.release.program;
     Ok(Body::from_stream(service.read(program).await?).into_response())
 }
 
@@ -85,9 +83,9 @@ async fn read_json<T: DeserializeOwned>(body: Body) -> Result<T, ContentError> {
 }
 
 /// Returns the task by which an untrusted node follows rollouts.
-pub(crate) fn follow(options: &NodeOptions, cluster_file: &ClusterFile, jobs: &NodeJobs) -> BoxFuture<'static, ()> {
+pub(crate) fn follow(options: &NodeOptions, cluster_file: &ClusterFile, rpc: &NodeRpc) -> BoxFuture<'static, ()> {
     let source = Arc::new(UntrustedRolloutSource {
-        jobs: jobs.service().clone(),
+        rpc: rpc.clone(),
         cluster_file: cluster_file.clone(),
         files: options.log.files.clone(),
         folder: options.config.folder.clone(),
@@ -97,7 +95,7 @@ pub(crate) fn follow(options: &NodeOptions, cluster_file: &ClusterFile, jobs: &N
 }
 
 struct UntrustedRolloutSource {
-    jobs: JobsService,
+    rpc: NodeRpc,
     cluster_file: ClusterFile,
     files: Arc<dyn NodeFileSystem>,
     folder: PathBuf,
@@ -110,7 +108,7 @@ impl UntrustedRolloutSource {
             (*request.method_mut(), *request.uri_mut()) = (Method::POST, Uri::from_static(path));
             request
         };
-        let response = self.jobs.ask_trusted(&mut request).await.map_err(unavailable)?;
+        let response = self.rpc.ask_trusted(&mut request).await.map_err(unavailable)?;
         match response.status() {
             status if status.is_success() => Ok(response.into_body()),
             status => Err(unavailable(format!("a trusted node answered {status}"))),

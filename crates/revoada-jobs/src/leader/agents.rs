@@ -14,6 +14,7 @@ use revoada_core::error::ErrorKind;
 use revoada_core::timestamp::milliseconds;
 use revoada_net::http_body::read_within;
 use revoada_nomad::{JobsCluster as _, WorkFailure, reader_with_host_options};
+use revoada_rpc::{NodeStanding, RequestSource};
 use revoada_scheduler::{
     Allocation, DesiredStatus, JobNamespace, JobRecord, JobRegistration, JobStatus, JobVariable, META_GROUP_NAMES,
     NamespacedName, NodeFingerprint, WorkCommand, WorkId, WorkNode, WorkNodeStatus, WorkRefused, WorkState,
@@ -28,11 +29,9 @@ use crate::caller::ForwardedCaller;
 use crate::limits::{
     HEARTBEAT_FULL_BYTES, HEARTBEAT_WAIT_MAX, ID_BYTES_MAX, REQUEST_BYTES_MAX, UNTRUSTED_HEARTBEAT_BYTES_MAX,
 };
-use crate::links::RequestSource;
 use crate::message::{
     Heartbeat, HeartbeatAnswer, ResourceJob, encode, nomad_refusal, not_leader, path, read_json, reroot,
 };
-use crate::roster::WorkStanding;
 
 /// Returns the allocation of the path `/v1/client/allocation/ID/connect`.
 pub fn connected_allocation(path: &str) -> Option<WorkId> {
@@ -50,7 +49,7 @@ fn invalid(error: &std::io::Error) -> WorkFailure {
 }
 
 /// Returns true if a node may send the leader a request with this path. Only a trusted one speaks for users.
-fn may_ask(standing: &WorkStanding, path: &str) -> bool {
+fn may_ask(standing: &NodeStanding, path: &str) -> bool {
     standing.trusted
         || matches!(path, path::HEARTBEAT | path::ASSIGNMENT | path::LOCATE)
         || path.starts_with(path::RELAY)
@@ -80,7 +79,7 @@ fn node_of_peer(state: &WorkState, asking: WorkId, allocation: Option<WorkId>) -
 
 impl LeadingTerm {
     /// Answers the request of a node of the cluster.
-    pub async fn answer(&self, peer: NodeId, standing: WorkStanding, request: Request) -> Response {
+    pub async fn answer(&self, peer: NodeId, standing: NodeStanding, request: Request) -> Response {
         let (term, node) = (&self.state, WorkId::of_bytes(peer.as_bytes()));
         let uri = request.uri().clone();
         let answered = match uri.path() {
@@ -119,7 +118,7 @@ impl LeadingTerm {
 }
 
 impl TermState {
-    async fn heartbeat(&self, key: NodeId, standing: WorkStanding, request: Request) -> Result<Response, WorkFailure> {
+    async fn heartbeat(&self, key: NodeId, standing: NodeStanding, request: Request) -> Result<Response, WorkFailure> {
         let (node, is_trusted) = (WorkId::of_bytes(key.as_bytes()), standing.trusted);
         let source = request.extensions().get::<RequestSource>().copied();
         // Before any wait, which is no silence of the node. A lease counts from the sending, which is earlier still.
@@ -160,7 +159,7 @@ impl TermState {
             hold_ms: self.timing.hold_ms(),
         };
         if !is_registered && let Some(fingerprint) = fingerprint.or_else(|| Some(known?.fingerprint.clone())) {
-            let WorkStanding { name, trusted, .. } = standing;
+            let NodeStanding { name, trusted, .. } = standing;
             let command = WorkCommand::RegisterNode {
                 node,
                 name,
@@ -223,7 +222,7 @@ impl TermState {
     }
 
     /// Opens the stream of a node's assignment, which replaces its former one.
-    async fn assignment(&self, node: WorkId, standing: &WorkStanding) -> Result<Response, WorkFailure> {
+    async fn assignment(&self, node: WorkId, standing: &NodeStanding) -> Result<Response, WorkFailure> {
         if !standing.trusted {
             self.untrusted.turn(node).await.charge(HEARTBEAT_FULL_BYTES);
         }
@@ -245,7 +244,7 @@ impl TermState {
         Ok(Body::from_stream(items).into_response())
     }
 
-    async fn locate(&self, node: WorkId, standing: &WorkStanding, body: Body) -> Result<Response, WorkFailure> {
+    async fn locate(&self, node: WorkId, standing: &NodeStanding, body: Body) -> Result<Response, WorkFailure> {
         let id = read_within(body, ID_BYTES_MAX, HEARTBEAT_WAIT_MAX)
             .await
             .unwrap_or_default();
@@ -335,7 +334,7 @@ mod tests {
 
     #[test]
     fn an_untrusted_node_speaks_for_no_user() {
-        let standing = WorkStanding {
+        let standing = NodeStanding {
             name: "n1".to_owned(),
             trusted: false,
             cordoned: false,

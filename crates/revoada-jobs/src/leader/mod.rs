@@ -28,6 +28,7 @@ use revoada_mesh::keyspace::{EntropySource, WallClock};
 use revoada_net::backoff::Backoff;
 use revoada_net::task;
 use revoada_nomad::{JobsUnavailable, NomadApi, WorkFailure};
+use revoada_rpc::NodeRpc;
 use revoada_scheduler::{WorkCommand, WorkOutcome, WorkState};
 use revoada_store::access::AccessControl;
 use revoada_store::audit::AuditTrail;
@@ -48,7 +49,6 @@ use crate::limits::{
     COMMANDS_PER_COMMIT_MAX, COMMANDS_WAITING_MAX, COMMIT_BYTES_MAX, COMMIT_PAUSE, LEADER_POLL_INTERVAL,
     LIVENESS_POLL_INTERVAL, SILENCE_MIN,
 };
-use crate::links::WorkLinks;
 use crate::roster::WorkRoster;
 
 /// Marks an answer that was made while this node lost the lead.
@@ -112,7 +112,7 @@ impl Drop for PublishedTerm<'_> {
 /// Leads whenever this node leads the Raft group. Runs until it is dropped.
 pub(crate) async fn lead(
     settings: &Arc<LeaderSettings>,
-    links: &Arc<WorkLinks>,
+    links: &NodeRpc,
     roster: &Arc<dyn WorkRoster>,
     published: &watch::Sender<Option<Arc<LeadingTerm>>>,
 ) {
@@ -168,7 +168,7 @@ impl TermLoop {
     async fn start(
         settings: &Arc<LeaderSettings>,
         raft_term: u64,
-        (links, roster): (&Arc<WorkLinks>, &Arc<dyn WorkRoster>),
+        (links, roster): (&NodeRpc, &Arc<dyn WorkRoster>),
         waited_for: Option<Revision>,
     ) -> Result<(Arc<LeadingTerm>, Self), StoreError> {
         if settings.consensus.read(|state| state.feature_level()) < FeatureLevel::JOBS {

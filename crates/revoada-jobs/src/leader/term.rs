@@ -13,6 +13,7 @@ use revoada_attest::NodeId;
 use revoada_core::fencing::FenceTiming;
 use revoada_core::keyspace::Revision;
 use revoada_nomad::{JobsCluster, JobsMember, JobsUnavailable, NomadApi, WorkFailure};
+use revoada_rpc::{NodeRpc, RpcLane};
 use revoada_scheduler::{WorkCommand, WorkId, WorkNode, WorkNodeStatus, WorkOutcome, WorkState};
 use revoada_store::Consistency;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -22,7 +23,6 @@ use super::liveness::{HeartbeatTiming, MachineAnswer, probe};
 use super::storage::WorkStorage;
 use super::untrusted::UntrustedShares;
 use super::{LeaderSettings, QueuedCommand};
-use crate::links::WorkLinks;
 use crate::roster::WorkRoster;
 
 /// A term, with its API.
@@ -55,7 +55,7 @@ pub struct AgentContact {
 /// Everything that the loop of a term shares with the handlers of requests.
 pub struct TermState {
     pub settings: Arc<LeaderSettings>,
-    pub links: Arc<WorkLinks>,
+    pub links: NodeRpc,
     pub roster: Arc<dyn WorkRoster>,
     pub raft_term: u64,
     /// A time after the last lease of any other leader was granted.
@@ -157,7 +157,7 @@ impl JobsCluster for TermState {
         let key = self
             .key_of(node)
             .ok_or_else(|| io::Error::other("it no longer belongs to the cluster"))?;
-        Ok(self.links.send(key, request).await?)
+        Ok(self.links.send(RpcLane::Users, key, request).await?)
     }
 
     async fn report_dead(&self, node: WorkId) -> Result<WorkOutcome, WorkFailure> {

@@ -17,20 +17,23 @@ use revoada_store::limits::AUDIT_PAGE_MS_MAX;
 
 use super::NodeAdmin;
 use crate::directory::NamedMember;
-use crate::features::NodeFeature;
-use crate::request_codes::AUDIT;
+use crate::subsystem::{Subsystem, SubsystemRequest};
 
 /// A page, or the reason why the node cannot read it.
 type AuditAnswer = Result<AuditPage, String>;
 
 type ReadsAuditPage = dyn Fn(AuditQuery) -> BoxFuture<'static, io::Result<AuditPage>> + Send + Sync;
 
-/// The feature that serves this node's audit log, with the function that reads a page from its disk.
+/// The subsystem that serves this node's audit log, with the function that reads a page from its disk.
 pub struct AuditPages(pub Box<ReadsAuditPage>);
 
-impl NodeFeature for AuditPages {
-    fn answer(&self, verb: u8, body: &Bytes) -> Option<BoxFuture<'static, Bytes>> {
-        let read = (verb == AUDIT).then(|| serde_json::from_slice(body).map(&self.0))?;
+impl Subsystem for AuditPages {
+    fn name(&self) -> &'static str {
+        "audit"
+    }
+
+    fn answer(&self, request: SubsystemRequest, body: &Bytes) -> Option<BoxFuture<'static, Bytes>> {
+        let read = (request == SubsystemRequest::AuditPage).then(|| serde_json::from_slice(body).map(&self.0))?;
         Some(Box::pin(async move {
             let answer: AuditAnswer = match read {
                 Ok(read) => read.await.map_err(|error| error.to_string()),
@@ -48,7 +51,11 @@ fn ask<R: Runtime>(
     query: Bytes,
 ) -> BoxFuture<'static, Result<Bytes, ProposeError>> {
     let limit = Duration::from_millis(AUDIT_PAGE_MS_MAX);
-    Box::pin(async move { consensus.ask(node, AUDIT, query, limit).await })
+    Box::pin(async move {
+        consensus
+            .ask(node, SubsystemRequest::AuditPage.verb(), query, limit)
+            .await
+    })
 }
 
 impl<R: Runtime> NodeAdmin<R> {
@@ -56,7 +63,7 @@ impl<R: Runtime> NodeAdmin<R> {
         let NamedMember { id, name } = self.find(node)?;
         let query = Bytes::from(serde_json::to_vec(&query).expect("a query has string keys only"));
         let here = match id == self.driver.me {
-            true => self.features.iter().find_map(|feature| feature.answer(AUDIT, &query)),
+            true => self.subsystems.answer(SubsystemRequest::AuditPage, &query),
             false => None,
         };
         let answer = match here {

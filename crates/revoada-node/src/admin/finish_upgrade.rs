@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{NodeAdmin, refused};
 use crate::driver::RoleDriver;
+use crate::refusal::LeaderRefusal;
 use crate::request_codes::FINISH_UPGRADE;
 use crate::role_grant::RefusalKind;
 use crate::upgrade::{self, RaiseError};
@@ -22,10 +23,13 @@ enum FinishUpgradeAnswer {
 }
 
 /// Raises the level where this node leads.
-async fn finish_here<R: Runtime>(driver: &RoleDriver<R>) -> FinishUpgradeAnswer {
-    let refused = |kind, why| FinishUpgradeAnswer::Refused { kind, why };
+async fn finish_here<R: Runtime>(admin: &NodeAdmin<R>) -> FinishUpgradeAnswer {
+    let (driver, refused) = (&admin.driver, |kind, why| FinishUpgradeAnswer::Refused { kind, why });
     if !driver.consensus.view().leads {
         return refused(RefusalKind::Unavailable, "this node is no longer the leader".to_owned());
+    }
+    if let Err(LeaderRefusal { kind, why }) = prepare_subsystems(admin).await {
+        return refused(kind.into(), why);
     }
     match upgrade::raise(driver).await {
         Ok(finished) => FinishUpgradeAnswer::Finished(finished),
@@ -35,9 +39,16 @@ async fn finish_here<R: Runtime>(driver: &RoleDriver<R>) -> FinishUpgradeAnswer 
     }
 }
 
-/// Names the nodes that the upgrade waits for, in place of a leader that is one of them and does not know the request.
+async fn prepare_subsystems<R: Runtime>(admin: &NodeAdmin<R>) -> Result<(), LeaderRefusal> {
+    for subsystem in &*admin.subsystems.require()? {
+        subsystem.prepare_level(admin.driver.supports).await?;
+    }
+    Ok(())
+}
+
+/// Names the nodes that the upgrade waits for, in place of a leader that is one of them and does not know the new level.
 fn refusal_for_old_leader<R: Runtime>(driver: &RoleDriver<R>) -> FinishUpgradeAnswer {
-    let waiting = upgrade::status(driver).and_then(|status| upgrade::waiting(&status));
+    let waiting = upgrade::status(driver).and_then(|status| upgrade::outdated_members(&status));
     FinishUpgradeAnswer::Refused {
         kind: RefusalKind::Refused,
         why: waiting.unwrap_or_else(|| "the leader runs an older version".to_owned()),
@@ -45,8 +56,8 @@ fn refusal_for_old_leader<R: Runtime>(driver: &RoleDriver<R>) -> FinishUpgradeAn
 }
 
 /// The leader's answer to another node.
-pub(super) async fn answer<R: Runtime>(driver: &RoleDriver<R>) -> Bytes {
-    let answer = finish_here(driver).await;
+pub(super) async fn answer<R: Runtime>(admin: &NodeAdmin<R>) -> Bytes {
+    let answer = finish_here(admin).await;
     serde_json::to_vec(&answer)
         .expect("an answer has string keys only")
         .into()
@@ -56,18 +67,21 @@ impl<R: Runtime> NodeAdmin<R> {
     /// Raises the feature level at the leader, whichever node is asked.
     pub(super) async fn ask_to_finish_upgrade(&self) -> Result<UpgradeFinished, AdminError> {
         let leader = self.driver.consensus.leader();
-        let knows_levels = leader.is_none_or(|leader| {
+        let knows_level = leader.is_none_or(|leader| {
             let view = self.driver.view.borrow();
-            leader == self.driver.me || view.get(&leader).is_none_or(|peer| peer.facts.feature_level > 0)
+            leader == self.driver.me
+                || view
+                    .get(&leader)
+                    .is_none_or(|peer| peer.facts.feature_level >= self.driver.supports.number())
         });
-        let answer = if knows_levels || self.driver.consensus.view().leads {
+        let answer = if knows_level || self.driver.consensus.view().leads {
             match self.ask_other_leader(FINISH_UPGRADE, Bytes::new()).await? {
                 // This node had not learned of the leader or its version yet.
                 Some(FinishUpgradeAnswer::Refused { why, .. }) if why == UNKNOWN_REQUEST => {
                     refusal_for_old_leader(&self.driver)
                 }
                 Some(answer) => answer,
-                None => finish_here(&self.driver).await,
+                None => finish_here(self).await,
             }
         } else {
             refusal_for_old_leader(&self.driver)

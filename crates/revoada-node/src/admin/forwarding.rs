@@ -47,18 +47,26 @@ impl<R: Runtime> NodeAdmin<R> {
         verb: u8,
         body: Bytes,
     ) -> Result<Option<A>, AdminError> {
-        let Some(answer) = self.forward(verb, body).await? else {
+        let limit = Duration::from_millis(limits::ROLE_REQUEST_MS_MAX);
+        self.ask_other_leader_within(verb, body, limit).await
+    }
+
+    /// As [`Self::ask_other_leader`], with another time limit for the answer.
+    pub(super) async fn ask_other_leader_within<A: DeserializeOwned>(
+        &self,
+        verb: u8,
+        body: Bytes,
+        limit: Duration,
+    ) -> Result<Option<A>, AdminError> {
+        let Some(answer) = self.forward(verb, body, limit).await? else {
             return Ok(None);
         };
         let unread = |error| OutcomeUnknown::because("the leader's response cannot be decoded", error);
         Ok(Some(serde_json::from_slice(&answer).map_err(unread)?))
     }
 
-    async fn forward(&self, verb: u8, body: Bytes) -> Result<Option<Bytes>, ProposeError> {
-        let (consensus, limit) = (
-            &self.driver.consensus,
-            Duration::from_millis(limits::ROLE_REQUEST_MS_MAX),
-        );
+    async fn forward(&self, verb: u8, body: Bytes, limit: Duration) -> Result<Option<Bytes>, ProposeError> {
+        let consensus = &self.driver.consensus;
         let deadline = InstantOf::<R>::now() + Duration::from_millis(limits::WRITE_TIMEOUT_MS);
         while !consensus.view().leads {
             match consensus.ask_leader(verb, body.clone(), limit).await {

@@ -15,15 +15,16 @@ use revoada_store::admin::{ClusterStatus, ClusterSummary, HealthReport, NodeProb
 use revoada_store::{BackendHealth, HealthCheck, KeyspaceRoom};
 
 use super::NodeAdmin;
-use crate::features::ComponentApi;
 use crate::joining::admit::single_node_backend;
+use crate::subsystem::ComponentApi;
 
 impl<R: Runtime> NodeAdmin<R> {
     /// Returns the problems of the cluster as a whole, as opposed to those of a single node or component.
     pub(super) fn warnings(&self, nodes: &[NodeStatus]) -> Vec<HealthCheck> {
         let now_ms = (self.driver.clock_ms)();
         let disks = disks(nodes);
-        let of_features = self.features.iter().filter_map(|feature| feature.warning(now_ms));
+        let subsystems = self.subsystems.running().unwrap_or_default();
+        let of_subsystems = subsystems.iter().filter_map(|subsystem| subsystem.health(now_ms));
         let clocks = Some(clocks(nodes)).filter(|clocks| !clocks.ok);
         let room = self.room.as_ref().and_then(|look| {
             let room = self.driver.consensus.read(|state| look(state.keyspace()));
@@ -44,14 +45,14 @@ impl<R: Runtime> NodeAdmin<R> {
             .chain(missing_witness(self.driver.declaration().witness(), nodes))
             .chain(refused)
             .chain(disks.map(|detail| wrong("disks", detail)))
-            .chain(of_features)
+            .chain(of_subsystems)
             .chain(room.map(|detail| wrong("room", detail)))
             .collect()
     }
 
-    /// Returns the API that a feature serves instead of the nodes.
+    /// Returns the API that a subsystem serves instead of the nodes.
     fn api(&self) -> Option<&dyn ComponentApi> {
-        self.features.iter().find_map(|feature| feature.api())
+        self.subsystems.running()?.iter().find_map(|subsystem| subsystem.api())
     }
 
     /// Checks the backend. A node without a replica cannot read from Raft, which is no fault of the node or the cluster.

@@ -1,12 +1,44 @@
 //! Requests to change the role of a node: they go to the leader, whichever node is asked.
 
-use revoada_mesh::runtime::Runtime;
+use std::time::Duration;
+
+use bytes::Bytes;
+use revoada_attest::NodeId;
+use revoada_core::{FeatureLevel, limits};
+use revoada_mesh::runtime::{Instant as _, InstantOf, Runtime};
+use revoada_store::admin::departure::{Departure, DepartureProgress};
 use revoada_store::admin::{AdminError, GrantedRoleRequest, RoleRequest};
+use serde::{Deserialize, Serialize};
 
 use super::{ForwardedRoleRequest, NodeAdmin, forwarding, refused};
+use crate::departure;
 use crate::directory::NamedMember;
-use crate::request_codes::ROLE_REQUEST;
-use crate::role_grant::{RoleRequestAnswer, grant};
+use crate::request_codes::{DEPART, ROLE_REQUEST};
+use crate::role_grant::{RefusalKind, RoleRequestAnswer, grant};
+
+/// The time for which a drain or a removal without `wait` waits for its blockers. Its clients expect an answer within 10 s.
+const BLOCKED_MAX: Duration = Duration::from_secs(5);
+/// The interval at which it asks the leader again.
+const BLOCKED_POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The time limit for the leader to ask its subsystems, which may evict Pods or ask nodes about every blob.
+const DECISION_MAX: Duration = Duration::from_secs(60);
+
+/// A drain or a removal, as sent to the leader.
+#[derive(Serialize, Deserialize)]
+struct ForwardedDeparture {
+    node: NodeId,
+    departure: Departure,
+    user: Option<String>,
+}
+
+/// Returns the departure that a plain request stands for, if it is a drain or a removal.
+const fn departure_of(role_request: RoleRequest) -> Option<Departure> {
+    match role_request {
+        RoleRequest::Drain => Some(Departure::DrainKeepingPods),
+        RoleRequest::Remove => Some(Departure::Remove),
+        _ => None,
+    }
+}
 
 impl<R: Runtime> NodeAdmin<R> {
     /// Requests the change for `user`, whom its blocks then name.
@@ -17,37 +49,185 @@ impl<R: Runtime> NodeAdmin<R> {
         role_request: RoleRequest,
         wait: bool,
     ) -> Result<GrantedRoleRequest, AdminError> {
-        let NamedMember { id, name } = match self.find(node) {
+        let member = match self.find(node) {
             Err(_) if self.may_have_untrusted() => return self.request_for_untrusted(user, node, role_request).await,
             found => found?,
         };
+        let patience = if wait {
+            Duration::from_millis(limits::ROLE_REQUEST_WAIT_MS_MAX)
+        } else {
+            BLOCKED_MAX
+        };
+        let deadline = InstantOf::<R>::now() + patience;
+        loop {
+            let answer = match departure_of(role_request) {
+                Some(departure) => self.ask_to_depart(member.id, departure, user.clone()).await?,
+                None => self.ask_for_role(member.id, role_request, user.clone()).await?,
+            };
+            let blockers = match self.conclude(node, &member, role_request, answer, wait).await? {
+                DepartureProgress::Granted(granted) => return Ok(granted),
+                DepartureProgress::Blocked(blockers) => blockers,
+            };
+            if InstantOf::<R>::now() >= deadline {
+                let awaited: Vec<String> = blockers.into_iter().map(|blocker| blocker.what).collect();
+                return Err(AdminError::Refused {
+                    node: member.name,
+                    wanted: role_request.participle(),
+                    why: format!("it is waiting for {}; try again later", awaited.join(", and for ")),
+                });
+            }
+            R::sleep(BLOCKED_POLL_INTERVAL).await;
+        }
+    }
+
+    /// Makes one attempt at a drain or a removal. Nothing blocks that of an untrusted node.
+    pub(super) async fn request_departure(
+        &self,
+        user: &str,
+        node: &str,
+        departure: Departure,
+        wait: bool,
+    ) -> Result<DepartureProgress, AdminError> {
+        let (user, role_request) = (Some(user.to_owned()), departure.role_request());
+        let member = match self.find(node) {
+            Err(_) if self.may_have_untrusted() => {
+                let granted = self.request_for_untrusted(user, node, role_request).await?;
+                return Ok(DepartureProgress::Granted(granted));
+            }
+            found => found?,
+        };
+        let answer = self.ask_to_depart(member.id, departure, user).await?;
+        self.conclude(node, &member, role_request, answer, wait).await
+    }
+
+    async fn ask_for_role(
+        &self,
+        node: NodeId,
+        role_request: RoleRequest,
+        user: Option<String>,
+    ) -> Result<RoleRequestAnswer, AdminError> {
         let asked = ForwardedRoleRequest {
-            node: id,
+            node,
             role_request,
             user,
         };
-        let answer = match self.ask_other_leader(ROLE_REQUEST, forwarding::encode(&asked)?).await? {
-            Some(answer) => answer,
-            None => grant(&self.driver, id, role_request, asked.user).await,
+        match self.ask_other_leader(ROLE_REQUEST, forwarding::encode(&asked)?).await? {
+            Some(answer) => Ok(answer),
+            None => Ok(self.decide_role(asked).await),
+        }
+    }
+
+    async fn ask_to_depart(
+        &self,
+        node: NodeId,
+        departure: Departure,
+        user: Option<String>,
+    ) -> Result<RoleRequestAnswer, AdminError> {
+        if self.may_have_older_leader() {
+            return self.depart_under_older_leader(node, departure, user).await;
+        }
+        let asked = ForwardedDeparture { node, departure, user };
+        let body = forwarding::encode(&asked)?;
+        match self.ask_other_leader_within(DEPART, body, DECISION_MAX).await? {
+            Some(answer) => Ok(answer),
+            None => Ok(departure::decide(&self.driver, &self.subsystems, node, departure, asked.user).await),
+        }
+    }
+
+    /// Returns true unless the feature level or gossip shows that the leader decides about departures.
+    fn may_have_older_leader(&self) -> bool {
+        let (consensus, needed) = (&self.driver.consensus, FeatureLevel::REMOVAL_BLOCKERS);
+        if consensus.read(|state| state.feature_level()) >= needed || consensus.view().leads {
+            return false;
+        }
+        let (leader, view) = (consensus.leader(), self.driver.view.borrow());
+        let seen = leader.and_then(|leader| view.get(&leader));
+        seen.is_none_or(|leader| leader.facts.feature_level < needed.number())
+    }
+
+    /// Asks this node's subsystems in place of the leader's. Two removals can then count on each other.
+    async fn depart_under_older_leader(
+        &self,
+        node: NodeId,
+        departure: Departure,
+        user: Option<String>,
+    ) -> Result<RoleRequestAnswer, AdminError> {
+        if departure == Departure::Drain
+            && let refused @ RoleRequestAnswer::Refused { .. } =
+                self.ask_for_role(node, RoleRequest::MayDrain, None).await?
+        {
+            return Ok(refused);
+        }
+        if departure != Departure::ForcedRemove {
+            match departure::blockers::<R>(&self.subsystems, node, departure).await {
+                Ok(blockers) if blockers.is_empty() => {}
+                Ok(blockers) => return Ok(RoleRequestAnswer::Blocked(blockers)),
+                Err(refusal) => return Ok(refusal.into()),
+            }
+        }
+        self.ask_for_role(node, departure.role_request(), user).await
+    }
+
+    /// Decides about a plain request. An older node may have sent it, which cannot read an answer with blockers.
+    async fn decide_role(&self, asked: ForwardedRoleRequest) -> RoleRequestAnswer {
+        let level = self.driver.consensus.read(|state| state.feature_level());
+        match departure_of(asked.role_request).filter(|_| level >= FeatureLevel::REMOVAL_BLOCKERS) {
+            Some(departure) => {
+                departure::decide(&self.driver, &self.subsystems, asked.node, departure, asked.user).await
+            }
+            None => grant(&self.driver, asked.node, asked.role_request, asked.user).await,
+        }
+    }
+
+    /// Answers the request that another node has forwarded to this one as its leader, or refuses an unknown one.
+    pub(super) async fn answer_role_request(&self, verb: u8, body: &Bytes) -> Bytes {
+        let answer = if verb == ROLE_REQUEST
+            && let Ok(asked) = serde_json::from_slice(body)
+        {
+            self.decide_role(asked).await
+        } else if verb == DEPART
+            && let Ok(ForwardedDeparture { node, departure, user }) = serde_json::from_slice(body)
+        {
+            departure::decide(&self.driver, &self.subsystems, node, departure, user).await
+        } else {
+            RoleRequestAnswer::Refused {
+                kind: RefusalKind::Refused,
+                why: "the leader does not support this request".into(),
+            }
         };
+        serde_json::to_vec(&answer)
+            .expect("an answer has string keys only")
+            .into()
+    }
+
+    /// Converts the leader's answer about the member that the caller has named `node`.
+    async fn conclude(
+        &self,
+        node: &str,
+        NamedMember { id, name }: &NamedMember,
+        role_request: RoleRequest,
+        answer: RoleRequestAnswer,
+        wait: bool,
+    ) -> Result<DepartureProgress, AdminError> {
         let (index, already) = match answer {
             RoleRequestAnswer::Granted(index) => (index, None),
             RoleRequestAnswer::Already(message) => (None, Some(message)),
+            RoleRequestAnswer::Blocked(blockers) => return Ok(DepartureProgress::Blocked(blockers)),
             RoleRequestAnswer::Refused { kind, why } => {
-                return Err(refused(kind, (node, name), role_request.participle(), why));
+                return Err(refused(kind, (node, name.clone()), role_request.participle(), why));
             }
         };
         let (done, why) = if wait {
-            (true, self.wait_until_done(&id, &name, role_request).await?)
+            (true, self.wait_until_done(id, name, role_request).await?)
         } else {
-            (self.is_done(&id, role_request).await, Vec::new())
+            (self.is_done(id, role_request).await, Vec::new())
         };
-        Ok(GrantedRoleRequest {
-            node: name,
+        Ok(DepartureProgress::Granted(GrantedRoleRequest {
+            node: name.clone(),
             index,
             done,
             already,
             why,
-        })
+        }))
     }
 }

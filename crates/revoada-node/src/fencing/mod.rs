@@ -36,12 +36,11 @@ use self::leading::LeaderMemory;
 use self::message::FenceRequest;
 pub use self::session::FencedState;
 use self::session::OwnFence;
-use crate::FEATURE_VERBS;
-use crate::features::NodeFeature;
 use crate::stored_value::ParsedValueCache;
+use crate::subsystem::{Subsystem, SubsystemRequest};
 
 /// Number of the requests between nodes.
-const FENCE: u8 = FEATURE_VERBS[2];
+const FENCE: u8 = SubsystemRequest::Fence.verb();
 
 /// The guard of this machine. It outlives the node's process.
 #[async_trait]
@@ -176,17 +175,21 @@ impl<R: Runtime> Fencing<R> {
 }
 
 /// The fencing of a node, as its member sees it.
-pub struct FencingFeature<R: Runtime = Tokio>(pub Arc<Fencing<R>>);
+pub struct FencingSubsystem<R: Runtime = Tokio>(pub Arc<Fencing<R>>);
 
 #[async_trait]
-impl<R: Runtime> NodeFeature for FencingFeature<R> {
-    fn answer(&self, verb: u8, body: &Bytes) -> Option<BoxFuture<'static, Bytes>> {
-        let fencing = self.0.clone();
-        let request = serde_json::from_slice::<FenceRequest>(body);
-        (verb == FENCE).then(|| async move { fencing.answer(request).await.to_bytes() }.boxed())
+impl<R: Runtime> Subsystem for FencingSubsystem<R> {
+    fn name(&self) -> &'static str {
+        "fencing"
     }
 
-    fn warning(&self, _: u64) -> Option<HealthCheck> {
+    fn answer(&self, kind: SubsystemRequest, body: &Bytes) -> Option<BoxFuture<'static, Bytes>> {
+        let fencing = self.0.clone();
+        let request = serde_json::from_slice::<FenceRequest>(body);
+        (kind == SubsystemRequest::Fence).then(|| async move { fencing.answer(request).await.to_bytes() }.boxed())
+    }
+
+    fn health(&self, _: u64) -> Option<HealthCheck> {
         let (_, records) = self.0.records()?;
         let out = self.0.options.consensus.read(|state| {
             let out = records.nodes.iter().filter_map(|(node, record)| {

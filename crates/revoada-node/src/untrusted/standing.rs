@@ -6,6 +6,8 @@
 
 use bytes::Bytes;
 use revoada_attest::NodeId;
+use revoada_core::cluster_file::ClusterFile;
+use revoada_core::declaration::ClusterDeclaration;
 use revoada_core::limits;
 use revoada_core::machine::ReplicatedState;
 use revoada_core::untrusted::TrustState;
@@ -66,6 +68,13 @@ pub struct UntrustedMembership {
 }
 
 impl UntrustedMembership {
+    /// Returns the newest declaration that the node has received.
+    pub fn declaration(&self, cluster_file: &ClusterFile) -> ClusterDeclaration {
+        let changed = self.directory.declared.as_ref();
+        let changed = changed.and_then(|declared| cluster_file.read_declaration(&declared.change.text).ok());
+        changed.unwrap_or_else(|| cluster_file.declaration().clone())
+    }
+
     /// The name of its file. A node whose folder has one starts as an untrusted node.
     pub const FILE: &str = "untrusted.json";
 }

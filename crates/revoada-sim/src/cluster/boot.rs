@@ -181,7 +181,6 @@ impl SimCluster {
             recovery: None,
             backups: None,
             programs: Arc::default(),
-            features: fencing::features(&fencing),
             bounds_history: true,
             room: None,
             check_declaration: Arc::new(move |next| {
@@ -196,6 +195,8 @@ impl SimCluster {
                 })
             }),
         });
+        let subsystems = fencing::subsystems(&fencing);
+        working.subsystems.attach(&subsystems);
         let mut handlers = working.handlers;
         handlers.insert(NodeProtocol::Gossip, gossip.handler());
         let process = self.process(place).ok_or("the machine was turned off")?;
@@ -237,6 +238,7 @@ impl SimCluster {
             keyspace,
             store,
             fencing,
+            subsystems,
         })
     }
 }

@@ -1,8 +1,4 @@
-//! Requests between nodes that are not about jobs, on the only protocol that an untrusted node may use.
-//!
-//! The host registers a handler for a prefix of paths, and any node can ask a trusted one. These requests have a connection of
-//! their own, so a download holds up neither heartbeats nor logs. Rejected: opening further protocols to untrusted nodes, each
-//! of which would need its own gate and limits.
+//! The handlers of a node, and the choice of the trusted node that a request goes to.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -20,9 +16,9 @@ use revoada_attest::NodeId;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-use crate::limits::{EXTENSION_NODES_TRIED_MAX, EXTENSION_REQUESTS_MAX, FAILED_NODE_PAUSE};
-use crate::links::{WorkLane, WorkLinks};
-use crate::roster::WorkStanding;
+use crate::limits::{FAILED_NODE_PAUSE, NODES_TRIED_MAX, REQUESTS_PER_NODE_MAX};
+use crate::links::RpcError;
+use crate::roster::NodeStanding;
 
 /// Marks the answer of a handler. A node without that handler, such as an older one, answers without it.
 const HANDLED_HEADER: &str = "x-revoada-handled";
@@ -33,17 +29,17 @@ pub struct AskingNode {
     /// Its key, which the connection has proved.
     pub id: NodeId,
     /// Its place in the cluster.
-    pub standing: WorkStanding,
+    pub standing: NodeStanding,
 }
 
 /// Answers the requests below a prefix, which stays in their paths. The sender may be untrusted: limit the body that you read.
 /// After the status 503 it asks another node.
-pub type ExtensionHandler = Arc<dyn Fn(AskingNode, Request) -> BoxFuture<'static, Response> + Send + Sync>;
+pub type RpcHandler = Arc<dyn Fn(AskingNode, Request) -> BoxFuture<'static, Response> + Send + Sync>;
 
 /// The handlers of a node, and its turns among the trusted nodes.
 #[derive(Default)]
-pub(crate) struct WorkExtensions {
-    handlers: Mutex<Vec<(&'static str, ExtensionHandler)>>,
+pub(crate) struct RpcHandlers {
+    handlers: Mutex<Vec<(&'static str, RpcHandler)>>,
     /// The free places of each node with requests in progress.
     places: Mutex<BTreeMap<NodeId, Arc<Semaphore>>>,
     turn: AtomicUsize,
@@ -51,24 +47,23 @@ pub(crate) struct WorkExtensions {
     failed: Mutex<BTreeMap<NodeId, Instant>>,
 }
 
-impl WorkExtensions {
-    pub fn register(&self, prefix: &'static str, handler: ExtensionHandler) {
+impl RpcHandlers {
+    pub fn register(&self, prefix: &'static str, handler: RpcHandler) {
         self.handlers.lock().push((prefix, handler));
     }
 
-    pub fn handler(&self, path: &str) -> Option<ExtensionHandler> {
+    pub fn handler(&self, path: &str) -> Option<RpcHandler> {
         let handlers = self.handlers.lock();
         let found = handlers.iter().find(|(prefix, _)| path.starts_with(prefix));
         found.map(|(_, handler)| handler.clone())
     }
 
-    /// Drops the handlers, which may own the service.
     pub fn clear(&self) {
         self.handlers.lock().clear();
     }
 
     /// Answers a request, which keeps its place until its answer has been sent.
-    pub async fn answer(&self, handler: ExtensionHandler, node: AskingNode, request: Request) -> Response {
+    pub async fn answer(&self, handler: RpcHandler, node: AskingNode, request: Request) -> Response {
         let Some(place) = self.place(node.id) else {
             return StatusCode::TOO_MANY_REQUESTS.into_response();
         };
@@ -84,16 +79,16 @@ impl WorkExtensions {
     }
 
     /// Sends a repeatable request to `nodes` in turn, until the handler of one answers with another status than 503.
-    pub async fn ask(
+    pub async fn ask<F: Future<Output = Result<Response, RpcError>>>(
         &self,
-        links: &WorkLinks,
+        me: NodeId,
         nodes: Vec<NodeId>,
-        request: &mut (dyn FnMut() -> Request + Send),
+        mut send: impl FnMut(NodeId) -> F,
     ) -> io::Result<Response> {
         let mut unavailable = None;
         let mut failure = io::Error::other("no trusted node is known");
-        for node in self.order(links.me(), nodes) {
-            match links.send_on(WorkLane::Extensions, node, request()).await {
+        for node in self.order(me, nodes) {
+            match send(node).await {
                 Ok(mut response) => match (response.headers_mut().remove(HANDLED_HEADER), response.status()) {
                     (Some(_), StatusCode::SERVICE_UNAVAILABLE) => unavailable = Some(response),
                     (Some(_), _) => return Ok(response),
@@ -109,7 +104,7 @@ impl WorkExtensions {
     fn place(&self, node: NodeId) -> Option<OwnedSemaphorePermit> {
         let mut places = self.places.lock();
         places.retain(|_, free| Arc::strong_count(free) > 1);
-        let new = || Arc::new(Semaphore::new(EXTENSION_REQUESTS_MAX));
+        let new = || Arc::new(Semaphore::new(REQUESTS_PER_NODE_MAX));
         places.entry(node).or_insert_with(new).clone().try_acquire_owned().ok()
     }
 
@@ -121,7 +116,7 @@ impl WorkExtensions {
         let mut failed = self.failed.lock();
         failed.retain(|_, time| time.elapsed() < FAILED_NODE_PAUSE);
         nodes.sort_by_key(|node| failed.contains_key(node));
-        nodes.truncate(EXTENSION_NODES_TRIED_MAX);
+        nodes.truncate(NODES_TRIED_MAX);
         nodes
     }
 }
@@ -136,10 +131,10 @@ mod tests {
 
     #[tokio::test]
     async fn a_node_with_too_many_unread_answers_is_refused_and_no_other() {
-        let extensions = WorkExtensions::default();
-        let handler: ExtensionHandler = Arc::new(|_, _| Box::pin(async { "a layer".into_response() }));
+        let handlers = RpcHandlers::default();
+        let handler: RpcHandler = Arc::new(|_, _| Box::pin(async { "a layer".into_response() }));
         let ask = async |number| {
-            let standing = WorkStanding {
+            let standing = NodeStanding {
                 name: String::new(),
                 trusted: false,
                 cordoned: false,
@@ -147,10 +142,10 @@ mod tests {
             let id = node(number);
             let request = Request::new(Body::empty());
             let asking = AskingNode { id, standing };
-            extensions.answer(handler.clone(), asking, request).await
+            handlers.answer(handler.clone(), asking, request).await
         };
         let mut unread = Vec::new();
-        for _ in 0..EXTENSION_REQUESTS_MAX {
+        for _ in 0..REQUESTS_PER_NODE_MAX {
             unread.push(ask(1).await);
         }
         assert_eq!(ask(1).await.status(), StatusCode::TOO_MANY_REQUESTS);
@@ -161,10 +156,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_nodes_take_turns_and_one_that_has_failed_comes_last_for_a_while() {
-        let (extensions, nodes) = (WorkExtensions::default(), vec![node(1), node(2), node(3)]);
-        let first = || -> Vec<NodeId> { (0..3).map(|_| extensions.order(node(9), nodes.clone())[0]).collect() };
+        let (handlers, nodes) = (RpcHandlers::default(), vec![node(1), node(2), node(3)]);
+        let first = || -> Vec<NodeId> { (0..3).map(|_| handlers.order(node(9), nodes.clone())[0]).collect() };
         assert!(nodes.iter().all(|node| first().contains(node)));
-        extensions.failed.lock().insert(node(2), Instant::now());
+        handlers.failed.lock().insert(node(2), Instant::now());
         assert!(!first().contains(&node(2)));
         tokio::time::advance(FAILED_NODE_PAUSE).await;
         assert!(first().contains(&node(2)));

@@ -7,33 +7,27 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::io;
 use std::net::IpAddr;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
 
 use axum::body::Body;
 use axum::extract::Request;
 use axum::http::Version;
 use axum::response::Response;
-use bytes::{Buf as _, Bytes, BytesMut};
 use futures::future::BoxFuture;
-use futures::{SinkExt as _, StreamExt as _};
 use hyper::client::conn::http2::SendRequest;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use parking_lot::Mutex;
 use revoada_attest::NodeId;
 use revoada_mesh::transport::{FramedStream, NodeConnection, NodeProtocol, NodeTransport};
-use revoada_net::byte_stream::ByteStream;
 use revoada_net::http_client::{Http2Settings, SentBody, open_http2};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_util::sync::CancellationToken;
 
+use crate::frame_bytes::FrameBytes;
 use crate::limits::{
-    CONNECT_WAIT_MAX, CONNECTION_WINDOW_BYTES, FRAME_BYTES_MAX, PING_AFTER, STREAM_WINDOW_BYTES, TRUSTED_STREAMS_MAX,
+    CONNECT_WAIT_MAX, CONNECTION_WINDOW_BYTES, PING_AFTER, STREAM_WINDOW_BYTES, TRUSTED_STREAMS_MAX,
     UNTRUSTED_STREAMS_MAX, UNTRUSTED_WINDOW_DIVISOR,
 };
-use crate::message::{path, reroot};
-use crate::roster::WorkRoster;
+use crate::roster::NodeRoster;
 
 const CLIENT_SETTINGS: Http2Settings = Http2Settings {
     ping: PING_AFTER,
@@ -41,16 +35,13 @@ const CLIENT_SETTINGS: Http2Settings = Http2Settings {
     connection_window_bytes: CONNECTION_WINDOW_BYTES,
 };
 
-/// Answers the request of a node, which may be this one.
-pub type WorkHandler = Arc<dyn Fn(NodeId, Request) -> BoxFuture<'static, Response> + Send + Sync>;
-
 /// The address from which a request of another node has come, among its extensions.
 #[derive(Debug, Clone, Copy)]
 pub struct RequestSource(pub IpAddr);
 
 /// A request has no answer.
 #[derive(Debug, thiserror::Error)]
-pub enum WorkLinkError {
+pub enum RpcError {
     /// It was never sent.
     #[error("the node cannot be reached")]
     NotSent(#[source] io::Error),
@@ -62,44 +53,40 @@ pub enum WorkLinkError {
     Replaced,
 }
 
-impl From<WorkLinkError> for io::Error {
-    fn from(error: WorkLinkError) -> Self {
+impl From<RpcError> for io::Error {
+    fn from(error: RpcError) -> Self {
         Self::other(revoada_core::error::ErrorChain(&error).to_string())
     }
 }
 
-/// One of the connections to a node.
+/// One of the connections to a node. Stalled streams hold up only the requests of their own lane.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum WorkLane {
+pub enum RpcLane {
+    /// The heartbeats and assignments of jobs.
     Heartbeats,
+    /// The requests of users and of their tasks, which may stream for hours.
     Users,
-    Extensions,
+    /// The requests of all other subsystems.
+    Subsystems,
 }
 
 type SharedSender = Arc<tokio::sync::Mutex<Option<SendRequest<SentBody>>>>;
 
 /// The connections of one node.
-pub struct WorkLinks {
+pub(crate) struct RpcLinks {
     transport: Arc<NodeTransport>,
-    roster: Arc<dyn WorkRoster>,
-    handler: WorkHandler,
-    senders: Mutex<BTreeMap<(NodeId, WorkLane), SharedSender>>,
+    roster: Arc<dyn NodeRoster>,
+    senders: Mutex<BTreeMap<(NodeId, RpcLane), SharedSender>>,
     stop: CancellationToken,
 }
 
-impl WorkLinks {
-    pub fn new(
-        transport: Arc<NodeTransport>,
-        roster: Arc<dyn WorkRoster>,
-        handler: WorkHandler,
-        stop: CancellationToken,
-    ) -> Self {
+impl RpcLinks {
+    pub fn new(transport: Arc<NodeTransport>, roster: Arc<dyn NodeRoster>) -> Self {
         Self {
             transport,
             roster,
-            handler,
             senders: Mutex::default(),
-            stop,
+            stop: CancellationToken::new(),
         }
     }
 
@@ -107,22 +94,16 @@ impl WorkLinks {
         self.transport.id()
     }
 
-    /// Sends a request. Both bodies are streams.
-    pub async fn send(&self, to: NodeId, request: Request) -> Result<Response, WorkLinkError> {
-        let lane = match request.uri().path() {
-            path::HEARTBEAT | path::ASSIGNMENT | path::LEADER => WorkLane::Heartbeats,
-            _ => WorkLane::Users,
-        };
-        self.send_on(lane, to, request).await
+    /// Ends all connections, also those that are opened later.
+    pub fn close(&self) {
+        self.stop.cancel();
     }
 
-    /// Sends a request on the given connection.
-    pub async fn send_on(&self, lane: WorkLane, to: NodeId, mut request: Request) -> Result<Response, WorkLinkError> {
-        if to == self.me() {
-            return Ok((self.handler)(to, request).await);
-        }
-        let mut sender = self.sender(to, lane).await.map_err(WorkLinkError::NotSent)?;
-        *request.uri_mut() = reroot(request.uri(), "", "http://node");
+    /// Sends a request to another node.
+    pub async fn send(&self, lane: RpcLane, to: NodeId, mut request: Request) -> Result<Response, RpcError> {
+        let mut sender = self.sender(to, lane).await.map_err(RpcError::NotSent)?;
+        let path = request.uri().path_and_query().map_or("/", |path| path.as_str());
+        *request.uri_mut() = format!("http://node{path}").parse().unwrap_or_default();
         *request.version_mut() = Version::HTTP_2;
         match sender.try_send_request(request.map(SentBody::new)).await {
             Ok(response) => {
@@ -130,14 +111,12 @@ impl WorkLinks {
                 *response.version_mut() = Version::default();
                 Ok(response)
             }
-            Err(error) if error.message().is_some() => {
-                Err(WorkLinkError::NotSent(io::Error::other(error.into_error())))
-            }
-            Err(error) => Err(WorkLinkError::Broken(error.into_error())),
+            Err(error) if error.message().is_some() => Err(RpcError::NotSent(io::Error::other(error.into_error()))),
+            Err(error) => Err(RpcError::Broken(error.into_error())),
         }
     }
 
-    async fn sender(&self, to: NodeId, lane: WorkLane) -> io::Result<SendRequest<SentBody>> {
+    async fn sender(&self, to: NodeId, lane: RpcLane) -> io::Result<SendRequest<SentBody>> {
         let shared = self.senders.lock().entry((to, lane)).or_default().clone();
         // Callers do not queue up behind one failing attempt after the other.
         let mut slot = tokio::time::timeout(2 * CONNECT_WAIT_MAX, shared.lock()).await?;
@@ -156,7 +135,11 @@ impl WorkLinks {
     }
 
     /// Serves the requests of another node until its connection ends.
-    pub async fn serve(&self, connection: NodeConnection) {
+    pub async fn serve(
+        &self,
+        connection: NodeConnection,
+        handler: impl Fn(NodeId, Request) -> BoxFuture<'static, Response>,
+    ) {
         let NodeConnection {
             peer, address, frames, ..
         } = connection;
@@ -164,14 +147,12 @@ impl WorkLinks {
             Some(standing) if standing.trusted => (TRUSTED_STREAMS_MAX, 1),
             _ => (UNTRUSTED_STREAMS_MAX, UNTRUSTED_WINDOW_DIVISOR),
         };
-        let handler = self.handler.clone();
         let service = hyper::service::service_fn(move |mut request: Request<hyper::body::Incoming>| {
             request.extensions_mut().insert(RequestSource(address.ip()));
             let answer = handler(peer, request.map(Body::new));
             async move { Ok::<_, Infallible>(answer.await) }
         });
-        // The same type of stream as the client has, so that both share the compiled framing of HTTP/2.
-        let stream: Box<dyn ByteStream> = Box::new(self.bytes_of(Box::new(frames), Box::pin(std::future::pending())));
+        let stream = self.bytes_of(Box::new(frames), Box::pin(std::future::pending()));
         let served = hyper::server::conn::http2::Builder::new(TokioExecutor::new())
             .timer(TokioTimer::new())
             .keep_alive_interval(4 * PING_AFTER)
@@ -182,63 +163,15 @@ impl WorkLinks {
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES / divisor)
             .serve_connection(TokioIo::new(stream), service);
         if let Err(error) = served.await {
-            tracing::debug!(peer = %peer.short(), %error, "a connection for jobs failed");
+            tracing::debug!(peer = %peer.short(), %error, "a connection for calls between nodes failed");
         }
     }
 
-    fn bytes_of(&self, mut frames: Box<dyn FramedStream>, ended: BoxFuture<'static, ()>) -> FrameBytes {
-        frames.allow(FRAME_BYTES_MAX);
+    fn bytes_of(&self, frames: Box<dyn FramedStream>, ended: BoxFuture<'static, ()>) -> FrameBytes {
         let stopped = Box::pin(self.stop.clone().cancelled_owned());
-        FrameBytes {
-            frames,
-            unread: BytesMut::new(),
-            ended: Some(Box::pin(async move {
-                futures::future::select(ended, stopped).await;
-            })),
-        }
-    }
-}
-
-/// The frames of a connection as a stream of bytes.
-struct FrameBytes {
-    frames: Box<dyn FramedStream>,
-    unread: BytesMut,
-    /// Resolves when the connection has to end. HTTP/2 runs it on a task of its own, which only an error ends.
-    ended: Option<BoxFuture<'static, ()>>,
-}
-
-impl AsyncRead for FrameBytes {
-    fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        self.ended.take_if(|ended| ended.as_mut().poll(context).is_ready());
-        if self.ended.is_none() {
-            return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
-        }
-        while self.unread.is_empty() {
-            match ready!(self.frames.poll_next_unpin(context)) {
-                Some(frame) => self.unread = frame?,
-                None => return Poll::Ready(Ok(())),
-            }
-        }
-        let count = self.unread.len().min(into.remaining());
-        into.put_slice(&self.unread[..count]);
-        self.unread.advance(count);
-        Poll::Ready(Ok(()))
-    }
-}
-
-impl AsyncWrite for FrameBytes {
-    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        ready!(self.frames.poll_ready_unpin(context))?;
-        let frame = &bytes[..bytes.len().min(FRAME_BYTES_MAX)];
-        self.frames.start_send_unpin(Bytes::copy_from_slice(frame))?;
-        Poll::Ready(Ok(frame.len()))
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.frames.poll_flush_unpin(context)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.frames.poll_close_unpin(context)
+        let ended = async move {
+            futures::future::select(ended, stopped).await;
+        };
+        FrameBytes::new(frames, Box::pin(ended))
     }
 }

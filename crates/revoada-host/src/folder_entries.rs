@@ -1,0 +1,8 @@
+//! The entries that optional subsystems have in a node's folder. A build without a subsystem still recognizes them.
+
+/// The folder of the blobs.
+pub(crate) const CONTENT_FOLDER: &str = "content";
+/// The file that exists while the node is fenced.
+pub(crate) const FENCE_FILE: &str = "fence.json";
+/// The folder of the programs that rollouts have brought.
+pub(crate) const PROGRAMS_FOLDER: &str = "programs";

@@ -1,0 +1,32 @@
+//! The parts of the process that the subsystems in this crate start with.
+
+use std::sync::Arc;
+
+use revoada_node::hooks::SupervisedComponents;
+use revoada_store::StoreBackend;
+use revoada_store::versions::ResourceVersions;
+
+use crate::https::{KubernetesGateway, NodeCertificates};
+use crate::listen::EtcdRequestHandler;
+use crate::options::NodeOptions;
+use crate::rpc::MemberRoster;
+
+/// Complements the `SubsystemContext`, which the subsystems in other crates get too.
+#[allow(dead_code, reason = "each of the optional subsystems reads only some fields")]
+pub(crate) struct HostContext<'a> {
+    pub options: &'a NodeOptions,
+    pub roster: Arc<MemberRoster>,
+    /// The resources of the declared backend.
+    pub resources: Arc<dyn StoreBackend>,
+    /// The same with their versions, as the APIs will use them. A subsystem may wrap them.
+    pub versions: Arc<dyn ResourceVersions>,
+    /// The text of `/metrics`.
+    pub metrics: Arc<dyn Fn() -> String + Send + Sync>,
+    /// The certificates of the HTTPS API, if the node serves it.
+    pub certificates: Option<Arc<NodeCertificates>>,
+    /// Components that run here, as reported to the other nodes.
+    pub components: SupervisedComponents,
+    /// The etcd API, if the node serves it.
+    pub etcd: Option<EtcdRequestHandler>,
+    pub gateway: KubernetesGateway,
+}

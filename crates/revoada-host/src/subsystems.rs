@@ -1,0 +1,153 @@
+//! The list of a node's subsystems: which ones start, and how the node runs and stops them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use axum::Router;
+use revoada_mesh::transport::{ConnectionHandler, NodeProtocol};
+use revoada_node::AuditPages;
+use revoada_node::subsystem::{AttachedSubsystems, Subsystem, SubsystemContext, SubsystemList, SubsystemStop};
+use revoada_store::audit::read_page;
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+use crate::boot::BootError;
+use crate::host_context::HostContext;
+use crate::https::HttpsSubsystem;
+use crate::rpc::RpcSubsystem;
+
+/// Starts the subsystems of a trusted node. Each may use those before it.
+pub(crate) async fn start(
+    node: &SubsystemContext<'_>,
+    host: &mut HostContext<'_>,
+) -> Result<NodeSubsystems, BootError> {
+    let mut list = NodeSubsystems::default();
+    list.add(RpcSubsystem(node.rpc.clone()));
+    list.add(audit_pages(node));
+    list.add(HttpsSubsystem::new(node, host.certificates.clone()));
+    #[cfg(feature = "content")]
+    let content = list.add_if(crate::content::NodeContent::start(node, host).await?);
+    #[cfg(feature = "content")]
+    list.add(crate::rollout::NodeRollout::new(node, host, content.as_deref()));
+    #[cfg(not(feature = "content"))]
+    if let Some(why) = crate::served::unserved_content(node.cluster_file.declaration()) {
+        tracing::warn!("{why}");
+    }
+    #[cfg(feature = "jobs")]
+    #[cfg_attr(not(feature = "content"), expect(unused_variables, reason = "only content uses it"))]
+    let jobs = list.add_if(crate::jobs::NodeJobs::start(node, host).await?);
+    #[cfg(all(feature = "content", feature = "jobs"))]
+    if let Some((content, jobs)) = content.zip(jobs) {
+        content.serve_work(&node.rpc, jobs.service());
+    }
+    #[cfg(feature = "kubernetes")]
+    {
+        let fencing = list.add(crate::kubernetes::fencing(node, host)?);
+        list.add(crate::kubernetes::start(node, host, fencing.0.clone())?);
+    }
+    Ok(list)
+}
+
+/// Serves this node's audit logs to all nodes.
+fn audit_pages(node: &SubsystemContext<'_>) -> AuditPages {
+    let (folder, clock_ms) = (node.folder.to_owned(), node.clock_ms.clone());
+    AuditPages(Box::new(move |query| {
+        let (folder, query) = (folder.clone(), query.by_clock(clock_ms()));
+        let read = tokio::task::spawn_blocking(move || read_page(&folder, &query));
+        Box::pin(async move { read.await.unwrap_or_else(|error| Err(std::io::Error::other(error))) })
+    }))
+}
+
+/// The subsystems of a node. They run in the order in which they were added, and stop in reverse.
+#[derive(Default)]
+pub(crate) struct NodeSubsystems(SubsystemList);
+
+impl NodeSubsystems {
+    /// Appends a subsystem, and returns it for those that use it.
+    pub fn add<S: Subsystem + 'static>(&mut self, subsystem: S) -> Arc<S> {
+        let added = Arc::new(subsystem);
+        self.0 = self.0.iter().cloned().chain([added.clone() as _]).collect();
+        added
+    }
+
+    /// Appends a subsystem unless it is disabled.
+    #[cfg(any(feature = "content", feature = "jobs"))]
+    fn add_if<S: Subsystem + 'static>(&mut self, subsystem: Option<S>) -> Option<Arc<S>> {
+        subsystem.map(|subsystem| self.add(subsystem))
+    }
+
+    /// Hands the complete list to the member.
+    pub fn attach_to(&self, member: &AttachedSubsystems) {
+        member.attach(&self.0);
+    }
+
+    pub fn routes(&self) -> Router {
+        self.0.iter().fold(Router::new(), |all, one| all.merge(one.routes()))
+    }
+
+    pub fn protocols(&self) -> BTreeMap<NodeProtocol, ConnectionHandler> {
+        self.0.iter().flat_map(|one| one.protocols()).collect()
+    }
+
+    pub fn run(&self, tasks: &mut JoinSet<()>, shutdown: &CancellationToken) {
+        for subsystem in self.0.iter().cloned() {
+            let shutdown = shutdown.clone();
+            tasks.spawn(async move { subsystem.run(shutdown).await });
+        }
+    }
+
+    pub async fn wind_down(&self) {
+        for subsystem in self.0.iter().rev() {
+            subsystem.wind_down().await;
+        }
+    }
+
+    pub async fn stop(self, reason: SubsystemStop) {
+        for subsystem in self.0.iter().rev() {
+            tracing::debug!(subsystem = subsystem.name(), "stopping a subsystem");
+            subsystem.stop(reason).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use async_trait::async_trait;
+    use parking_lot::Mutex;
+
+    use super::*;
+
+    struct Recording(&'static str, Arc<Mutex<Vec<String>>>);
+
+    #[async_trait]
+    impl Subsystem for Recording {
+        fn name(&self) -> &'static str {
+            self.0
+        }
+
+        async fn run(&self, _: CancellationToken) {
+            self.1.lock().push(format!("run {}", self.0));
+        }
+
+        async fn wind_down(&self) {
+            self.1.lock().push(format!("wind down {}", self.0));
+        }
+
+        async fn stop(&self, _: SubsystemStop) {
+            self.1.lock().push(format!("stop {}", self.0));
+        }
+    }
+
+    #[tokio::test]
+    async fn subsystems_start_in_order_and_stop_in_reverse() {
+        let (mut list, calls, mut tasks) = (NodeSubsystems::default(), Arc::new(Mutex::default()), JoinSet::new());
+        list.add(Recording("a", calls.clone()));
+        list.add(Recording("b", calls.clone()));
+        list.run(&mut tasks, &CancellationToken::new());
+        tasks.join_all().await;
+        list.wind_down().await;
+        list.stop(SubsystemStop::MayRestart).await;
+        let expected = ["run a", "run b", "wind down b", "wind down a", "stop b", "stop a"];
+        assert_eq!(*calls.lock(), expected);
+    }
+}

@@ -1,0 +1,184 @@
+//! The parts that a host adds to a member, such as jobs, content and Kubernetes.
+//!
+//! The host, the admin port, the health checks and the recovery go through one list of subsystems and name none of them, so a
+//! subsystem can be a crate that depends on this one. One that is disabled is not in the list.
+
+use std::path::Path;
+use std::sync::{Arc, OnceLock, Weak};
+
+use async_trait::async_trait;
+use axum::Router;
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use revoada_attest::NodeId;
+use revoada_core::FeatureLevel;
+use revoada_core::cluster_file::ClusterFile;
+use revoada_core::error::ErrorKind;
+use revoada_mesh::consensus::ProposeError;
+use revoada_mesh::keyspace::{EntropySource, RaftKeyspace, WallClock};
+use revoada_mesh::membership::GossipView;
+use revoada_mesh::transport::{ConnectionHandler, NodeProtocol};
+use revoada_rpc::NodeRpc;
+use revoada_store::access::AccessControl;
+use revoada_store::admin::NodeStatus;
+use revoada_store::admin::departure::{Departure, DepartureBlocker};
+use revoada_store::audit::AuditTrail;
+use revoada_store::{ClusterAdmin, HealthCheck};
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use crate::member::ClusterMember;
+pub use crate::refusal::LeaderRefusal;
+pub use crate::request_codes::SubsystemRequest;
+
+/// A subsystem of a node. Every method but the first has a default that does nothing.
+#[async_trait]
+pub trait Subsystem: Send + Sync {
+    /// Returns its name, for logs and blockers.
+    fn name(&self) -> &'static str;
+
+    /// Returns its routes of the native API. Each request has an `AuthenticatedCaller` among its extensions.
+    fn routes(&self) -> Router {
+        Router::new()
+    }
+
+    /// Returns its handlers for connections from other nodes. New calls need none: they use [`SubsystemContext::rpc`].
+    fn protocols(&self) -> Vec<(NodeProtocol, ConnectionHandler)> {
+        Vec::new()
+    }
+
+    /// Answers a numbered request of another member; none if it is for another subsystem.
+    fn answer(&self, _request: SubsystemRequest, _body: &Bytes) -> Option<BoxFuture<'static, Bytes>> {
+        None
+    }
+
+    /// Returns a problem of the cluster as a whole, for `status` and `health`.
+    fn health(&self, _now_ms: u64) -> Option<HealthCheck> {
+        None
+    }
+
+    /// Does its background work. When the node stops, `shutdown` is cancelled and this future is dropped. A panic ends
+    /// the node's services.
+    async fn run(&self, _shutdown: CancellationToken) {}
+
+    /// Ends the work that needs a running node. Unless the node has failed, it still serves and votes meanwhile.
+    async fn wind_down(&self) {}
+
+    /// Releases the rest, after [`Self::run`] was dropped and consensus has stopped.
+    async fn stop(&self, _reason: SubsystemStop) {}
+
+    /// Returns what a drain or a removal of a member has to wait for, and starts the work that resolves it. The leader calls
+    /// it for each attempt, also if the member is down.
+    ///
+    /// A removal may count on the members that are not leaving: the leader asks again if one of them begins to leave.
+    ///
+    /// # Errors
+    /// The answer is not known now, or waiting would not help.
+    async fn blockers(&self, _node: NodeId, _departure: Departure) -> Result<Vec<DepartureBlocker>, LeaderRefusal> {
+        Ok(Vec::new())
+    }
+
+    /// Gives up whatever needs a feature level below `level`. The leader calls it before `upgrade finish` raises the level.
+    ///
+    /// # Errors
+    /// The level must not rise now.
+    async fn prepare_level(&self, _level: FeatureLevel) -> Result<(), LeaderRefusal> {
+        Ok(())
+    }
+
+    /// Returns what this node lacks because other nodes are permanently down, as a clause for the history of a recovery.
+    fn lost(&self) -> Option<&'static str> {
+        None
+    }
+
+    /// Deletes what is useless without that, after the loss is recorded. The subsystem then creates it again.
+    async fn forget_lost(&self) -> Result<(), ProposeError> {
+        Ok(())
+    }
+
+    /// Returns the API that the cluster declares, if components of this subsystem serve it.
+    fn api(&self) -> Option<&'static dyn ComponentApi> {
+        None
+    }
+}
+
+/// The reason why a subsystem stops.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SubsystemStop {
+    /// The node may start again, so the processes that outlive it keep running.
+    MayRestart,
+    /// The node was removed from the cluster.
+    Removed,
+}
+
+/// The parts of a trusted node with which a subsystem starts.
+pub struct SubsystemContext<'a> {
+    /// The node's data folder.
+    pub folder: &'a Path,
+    /// The cluster, with the declaration that the node has started with.
+    pub cluster_file: &'a Arc<ClusterFile>,
+    /// The node's key, address and consensus.
+    pub member: &'a ClusterMember,
+    /// The membership, as gossip reports it.
+    pub view: watch::Receiver<GossipView>,
+    /// The replicated keys.
+    pub keyspace: Arc<RaftKeyspace>,
+    /// Calls to and from other nodes.
+    pub rpc: NodeRpc,
+    /// The status of the cluster, and changes of roles.
+    pub admin: Arc<dyn ClusterAdmin>,
+    /// The users and their permissions.
+    pub access: AccessControl,
+    /// The node's audit log.
+    pub audit: AuditTrail,
+    /// The time, in milliseconds since 1970.
+    pub clock_ms: WallClock,
+    /// Random bytes.
+    pub entropy: EntropySource,
+}
+
+/// The subsystems of a node, in the order of their start.
+pub type SubsystemList = Arc<[Arc<dyn Subsystem>]>;
+
+/// A member's reference to its subsystems.
+///
+/// It is filled after the member was created, because subsystems use the member. For the same reason it does not keep them
+/// alive: the host does.
+#[derive(Clone, Default)]
+pub struct AttachedSubsystems(Arc<OnceLock<Weak<[Arc<dyn Subsystem>]>>>);
+
+impl AttachedSubsystems {
+    /// Fills it. Call this once, before the member's tasks and handlers run.
+    pub fn attach(&self, list: &SubsystemList) {
+        self.0.get_or_init(|| Arc::downgrade(list));
+    }
+
+    /// Returns the subsystems; none if the node has stopped.
+    pub(crate) fn running(&self) -> Option<SubsystemList> {
+        self.0.get()?.upgrade()
+    }
+
+    /// As [`Self::running`], for the checks that a stopped node must not pass.
+    pub(crate) fn require(&self) -> Result<SubsystemList, LeaderRefusal> {
+        let stopped = || LeaderRefusal::new(ErrorKind::Unavailable, "the node is stopping");
+        self.running().ok_or_else(stopped)
+    }
+
+    /// Answers a numbered request; none if no subsystem does.
+    pub(crate) fn answer(&self, request: SubsystemRequest, body: &Bytes) -> Option<BoxFuture<'static, Bytes>> {
+        self.running()?.iter().find_map(|one| one.answer(request, body))
+    }
+}
+
+/// An API that components of a subsystem serve. All others are served by the nodes themselves.
+pub trait ComponentApi: Send + Sync {
+    /// Checks the components on all nodes.
+    fn check(&self, nodes: &[NodeStatus]) -> HealthCheck;
+
+    /// Returns true if clients are answered.
+    fn is_served(&self, nodes: &[NodeStatus]) -> bool;
+
+    /// Warns that the keyspace nears its quota, or that it accepts no writes because it `is_full`. `taken` is the part
+    /// that is used, in words.
+    fn room(&self, taken: &str, is_full: bool) -> String;
+}
