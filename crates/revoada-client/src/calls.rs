@@ -283,7 +283,8 @@ impl Client {
 
     /// Requests a change of a node's role. Returns when it is committed; with `wait`, when it is done.
     ///
-    /// A removal does not wait for copies of the node's files and images: poll [`Self::last_copies`] before it.
+    /// A removal waits only a few seconds for copies of the node's files and images, and is then refused. [`Self::depart`]
+    /// reports what it waits for.
     pub async fn request_role(
         &self,
         node: &str,

@@ -18,6 +18,7 @@ pub mod certs;
 mod changed_by;
 pub mod content;
 mod credential;
+pub mod departure;
 mod endpoint;
 pub mod engine_login;
 mod error;

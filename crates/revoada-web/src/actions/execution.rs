@@ -5,21 +5,22 @@
 
 use axum::http::Method;
 use axum::response::{IntoResponse as _, Redirect, Response};
-use revoada_client::content::{LastCopies, last_copies_path};
+use revoada_client::departure::departure_path;
 use revoada_client::nomad_json::{items, text};
 use revoada_client::versions::UndoneChange;
 use revoada_client::{Failure, PathBuilder};
 use revoada_core::error::ErrorKind;
 use revoada_core::resource::ResourceRef;
 use revoada_core::text::counted;
-use revoada_store::admin::kubernetes::{KUBERNETES_NODES_PATH, PodsLeft};
+use revoada_store::admin::departure::{Departure, DepartureProgress};
+use revoada_store::admin::kubernetes::KUBERNETES_NODES_PATH;
 use revoada_store::admin::{GrantedRoleRequest, RoleRequest};
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use super::PageAction;
 use crate::calls::{PageCalls, nomad_path, parse};
-use crate::limits::{ACTION_WITHIN, PREPARATION_INTERVAL, PREPARATION_WITHIN};
+use crate::limits::{PREPARATION_INTERVAL, PREPARATION_WITHIN};
 use crate::parts::{PageNotice, PageTone};
 use crate::paths::{JobAddress, resource_path};
 use crate::state::SessionRequest;
@@ -86,64 +87,51 @@ pub fn undo_path(resource: &ResourceRef, revision: &str) -> PathBuilder {
 }
 
 async fn change_role(calls: &PageCalls, request: RoleRequest, node: &str) -> Result<String, Failure> {
-    let path = |request: RoleRequest| {
-        PathBuilder::new("/v1/nodes")
-            .segment(node)
-            .segment(request.name())
-            .build()
+    let departure = match request {
+        RoleRequest::Drain => departure_path(node, Departure::Drain),
+        RoleRequest::Remove => departure_path(node, Departure::Remove),
+        _ => None,
     };
-    if request == RoleRequest::Drain {
-        // A request that will be refused is refused before any Pod is evicted.
-        calls.change(Method::POST, &path(RoleRequest::MayDrain)).await?;
-        evict_pods(calls, node).await?;
-    }
-    if request == RoleRequest::Remove {
-        wait_for_copies(calls, node).await?;
-    }
-    let granted: GrantedRoleRequest = parse(calls.change(Method::POST, &path(request)).await?).await?;
+    let granted: GrantedRoleRequest = match departure {
+        Some(path) => depart(calls, request, node, &path.build()).await?,
+        None => {
+            let path = PathBuilder::new("/v1/nodes").segment(node).segment(request.name());
+            parse(calls.change(Method::POST, &path.build()).await?).await?
+        }
+    };
     if request == RoleRequest::Restore {
-        ask_kubernetes(calls, node, "open").await?;
+        allow_pods(calls, node).await?;
     }
     let verb = if granted.done { "is" } else { "will be" };
     let changed = format!("{} {verb} {}.", granted.node, request.participle());
     Ok(granted.already.unwrap_or(changed))
 }
 
-async fn evict_pods(calls: &PageCalls, node: &str) -> Result<(), Failure> {
+/// Repeats a drain or a removal for a while, until the leader grants it.
+async fn depart(
+    calls: &PageCalls,
+    request: RoleRequest,
+    node: &str,
+    path: &str,
+) -> Result<GrantedRoleRequest, Failure> {
     let deadline = Instant::now() + PREPARATION_WITHIN;
     loop {
-        let pods = ask_kubernetes(calls, node, "empty").await?;
-        if pods.is_empty() {
-            return Ok(());
-        }
-        if Instant::now() >= deadline {
-            let message = format!(
-                "{node} is not drained yet: drain it again, or restore it. It is waiting for {}",
-                listed(&pods)
-            );
-            return Err(Failure::new(ErrorKind::Unavailable, message));
-        }
-        sleep(PREPARATION_INTERVAL).await;
-    }
-}
-
-/// Waits until another node has a copy of each file and image that `node` has.
-async fn wait_for_copies(calls: &PageCalls, node: &str) -> Result<(), Failure> {
-    let (path, deadline) = (last_copies_path(&[node]), Instant::now() + PREPARATION_WITHIN);
-    loop {
-        let left: LastCopies = match calls.send(Method::GET, &path, ACTION_WITHIN).await {
-            Ok(answer) => parse(answer.into_body()).await?,
-            // The node serves no content.
-            Err(failure) if matches!(failure.kind, ErrorKind::NotFound | ErrorKind::Unsupported) => return Ok(()),
-            Err(failure) => return Err(failure),
+        let blockers = match parse(calls.change(Method::POST, path).await?).await? {
+            DepartureProgress::Granted(granted) => return Ok(granted),
+            DepartureProgress::Blocked(blockers) => blockers,
         };
-        if left.blobs == 0 {
-            return Ok(());
-        }
         if Instant::now() >= deadline {
+            let awaited: Vec<String> = blockers.into_iter().map(|blocker| blocker.what).collect();
+            let to_cancel = if request == RoleRequest::Drain {
+                ", or restore it"
+            } else {
+                ""
+            };
             let message = format!(
-                "{node} is not removed: it still has the last copies of files or images. The cluster is copying them; \
-                 remove it again later"
+                "{node} is not {} yet: {} it again later{to_cancel}. It is waiting for {}",
+                request.participle(),
+                request.name(),
+                listed(&awaited)
             );
             return Err(Failure::new(ErrorKind::Unavailable, message));
         }
@@ -151,13 +139,12 @@ async fn wait_for_copies(calls: &PageCalls, node: &str) -> Result<(), Failure> {
     }
 }
 
-/// Returns the Pods that still have to leave a node; none if the cluster runs no Kubernetes.
-async fn ask_kubernetes(calls: &PageCalls, node: &str, verb: &str) -> Result<Vec<String>, Failure> {
-    let path = PathBuilder::new(KUBERNETES_NODES_PATH).segment(node).segment(verb);
+/// Lets Kubernetes schedule Pods to a node again, if the cluster runs it.
+async fn allow_pods(calls: &PageCalls, node: &str) -> Result<(), Failure> {
+    let path = PathBuilder::new(KUBERNETES_NODES_PATH).segment(node).segment("open");
     match calls.change(Method::POST, &path.build()).await {
-        Ok(answer) => Ok(parse::<PodsLeft>(answer).await?.pods),
-        Err(failure) if failure.kind == ErrorKind::NotFound => Ok(Vec::new()),
-        Err(failure) => Err(failure),
+        Err(failure) if failure.kind != ErrorKind::NotFound => Err(failure),
+        _ => Ok(()),
     }
 }
 

@@ -8,6 +8,7 @@ use revoada_attest::{Digest, NodeKey, Role, Transition, TransitionKind};
 use revoada_core::cluster_file::{ClusterFile, InitialMember};
 use revoada_core::declaration::{ClusterDeclaration, prescribed_for};
 use revoada_core::roles::Roles;
+use revoada_store::admin::departure::{Departure, DepartureBlocker, DepartureProgress};
 use revoada_store::admin::joining::{JoinPermitList, JoinPermitRequest, PermittedJoin};
 use revoada_store::admin::{
     AdminError, ChainHead, ClusterAdmin, ClusterStatus, GrantedRoleRequest, HealthReport, QuorumState, RoleRequest,
@@ -25,6 +26,8 @@ pub struct StagedCluster {
     pub status: Mutex<ClusterStatus>,
     /// The role requests that have arrived.
     pub requests: Mutex<Vec<String>>,
+    /// What each drain and removal waits for.
+    pub blockers: Mutex<Vec<DepartureBlocker>>,
     /// The declaration, once an operator has changed it.
     pub declared: Mutex<Option<Value>>,
 }
@@ -64,6 +67,7 @@ impl StagedCluster {
             roles: Arc::new(roles),
             status: Mutex::new(serde_json::from_value(status).unwrap()),
             requests: Mutex::default(),
+            blockers: Mutex::default(),
             declared: Mutex::default(),
         }
     }
@@ -110,6 +114,22 @@ impl ClusterAdmin for StagedCluster {
     ) -> Result<GrantedRoleRequest, AdminError> {
         self.requests.lock().push(format!("{} {node}", role_request.name()));
         Ok(serde_json::from_value(json!({"node": node, "done": true})).unwrap())
+    }
+
+    async fn depart(
+        &self,
+        _: &str,
+        node: &str,
+        departure: Departure,
+        wait: bool,
+    ) -> Result<DepartureProgress, AdminError> {
+        let blockers = self.blockers.lock().clone();
+        if !blockers.is_empty() {
+            return Ok(DepartureProgress::Blocked(blockers));
+        }
+        self.role_wish(node, departure.role_request(), wait)
+            .await
+            .map(DepartureProgress::Granted)
     }
 
     async fn chain_export(&self) -> Result<Vec<u8>, AdminError> {

@@ -7,11 +7,7 @@ use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::http::{Method, Request, StatusCode, request};
 use axum::response::Response;
-use parking_lot::Mutex;
-use revoada_client::Failure;
-use revoada_client::content::LastCopies;
 use revoada_client::ui::{PageTicket, UI_TICKETS_PATH};
-use revoada_core::error::ErrorKind;
 use revoada_core::resource::{Resource, ResourceFormat};
 use revoada_faces::native::NativeFace;
 use revoada_store::access::testing::{self, TestNode};
@@ -32,8 +28,6 @@ pub struct PageRig {
     pub stopping: watch::Sender<bool>,
     /// The number of requests that the API has refused, each of which is a line of an audit log.
     pub refusals: Arc<AtomicU64>,
-    /// The number of blobs that only one node has, whichever is asked for; none if the node serves no content.
-    pub last_copies: Arc<Mutex<Option<u64>>>,
     store: Arc<MemoryBackend>,
     api: Router,
     page: Router,
@@ -57,18 +51,7 @@ impl PageRig {
         });
         let backends = testing::backends(store.clone());
         let access = backends.access.clone();
-        let last_copies: Arc<Mutex<Option<u64>>> = Arc::default();
-        let blobs = last_copies.clone();
-        let count = move || {
-            let left = blobs
-                .lock()
-                .map(|blobs| axum::Json(LastCopies { blobs, size_bytes: 1 }));
-            std::future::ready(left.ok_or_else(|| Failure::new(ErrorKind::NotFound, "there is no such route")))
-        };
-        let routes = page
-            .api_routes()
-            .route("/v1/content/last-copies", axum::routing::get(count));
-        let api = NativeFace::new(backends, cluster.clone(), "unused").router_with(routes);
+        let api = NativeFace::new(backends, cluster.clone(), "unused").router_with(page.api_routes());
         let refusals = Arc::new(AtomicU64::new(0));
         let counter = refusals.clone();
         let counted = api
@@ -84,7 +67,6 @@ impl PageRig {
             nodes_digest,
             stopping,
             refusals,
-            last_copies,
             store,
             api,
         }

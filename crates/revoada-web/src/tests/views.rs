@@ -243,14 +243,21 @@ async fn a_node_is_not_removed_while_it_has_the_last_copy_of_a_file() {
     let rig = PageRig::of(5);
     let session = rig.as_root().await;
     let (path, form) = ("/ui/action?do=remove&name=node-5", session.form().await);
-    *rig.last_copies.lock() = Some(1);
+    rig.cluster
+        .blockers
+        .lock()
+        .push(revoada_store::admin::departure::DepartureBlocker {
+            subsystem: "content".to_owned(),
+            what: "the last copies of files".to_owned(),
+            remaining: 1,
+        });
     session.post(path, &form).await;
     assert_has(&session.page("/ui/").await, &["node-5 is not removed", "last copies"]);
     assert!(rig.cluster.requests.lock().is_empty());
 
     let copy = async {
         tokio::time::sleep(crate::limits::PREPARATION_WITHIN / 2).await;
-        *rig.last_copies.lock() = Some(0);
+        rig.cluster.blockers.lock().clear();
     };
     tokio::join!(session.post(path, &form), copy);
     assert_eq!(*rig.cluster.requests.lock(), ["remove node-5"]);

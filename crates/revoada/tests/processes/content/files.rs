@@ -23,7 +23,7 @@ fn prepare(topology: &str, count: usize) -> TestCluster {
     })
 }
 
-async fn start(mut cluster: TestCluster) -> TestCluster {
+pub(super) async fn start(mut cluster: TestCluster) -> TestCluster {
     cluster.start_all();
     cluster.settled().await;
     cluster
@@ -54,7 +54,7 @@ fn finish(mut command: Command, code: i32) -> String {
 }
 
 #[track_caller]
-fn run(cluster: &TestCluster, node: usize, code: i32, line: &str) -> String {
+pub(super) fn run(cluster: &TestCluster, node: usize, code: i32, line: &str) -> String {
     finish(command(cluster, node, line), code)
 }
 
@@ -65,7 +65,7 @@ fn files(cluster: &TestCluster, node: usize) -> Vec<Value> {
 }
 
 /// Writes a file whose bytes follow from its name, and returns its address.
-fn write(cluster: &TestCluster, name: &str, size_bytes: usize) -> String {
+pub(super) fn write(cluster: &TestCluster, name: &str, size_bytes: usize) -> String {
     let mut content = vec![0; size_bytes];
     blake3::Hasher::new()
         .update(name.as_bytes())
@@ -76,7 +76,7 @@ fn write(cluster: &TestCluster, name: &str, size_bytes: usize) -> String {
 }
 
 #[track_caller]
-fn assert_gets(cluster: &TestCluster, node: usize, file: &str, address: &str) {
+pub(super) fn assert_gets(cluster: &TestCluster, node: usize, file: &str, address: &str) {
     run(cluster, node, 0, &format!("content get {file} --to got"));
     let got = fs::read(cluster.path().join("got")).unwrap();
     assert_eq!(blake3::hash(&got).to_string(), address);
@@ -96,7 +96,7 @@ fn paths_of(folder: &Path, address: &str) -> Vec<PathBuf> {
 }
 
 /// Returns the running nodes that have a blob on their disks.
-fn stored_on(cluster: &TestCluster, address: &str) -> Vec<usize> {
+pub(super) fn stored_on(cluster: &TestCluster, address: &str) -> Vec<usize> {
     let has = |node: &usize| {
         let node = &cluster.nodes[*node];
         node.is_running() && !paths_of(&node.config.folder.join("content"), address).is_empty()

@@ -4,6 +4,7 @@ mod files;
 mod images;
 mod mirror;
 mod registry;
+mod removals;
 mod rollout;
 mod work;
 

@@ -6,11 +6,11 @@ use clap::Args;
 use revoada::client::{Client, ClientError, Endpoint};
 use revoada::node::config::NodeConfig;
 use revoada_core::error::ErrorKind;
-use revoada_store::admin::RoleRequest;
+use revoada_store::admin::departure::Departure;
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::last_copies;
+use super::departure;
 use crate::confirm::confirm;
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
@@ -88,14 +88,8 @@ pub async fn run(context: &CommandContext, arguments: &LeaveArguments) -> Comman
             )),
             _ => CliError::from(error),
         };
-        last_copies::wait(&context.out, name, async || {
-            client.last_copies(&[name]).await.map_err(explain)
-        })
-        .await?;
-        client
-            .request_role(name, RoleRequest::Remove, false)
-            .await
-            .map_err(explain)?;
+        let attempt = async || client.depart(name, Departure::Remove, false).await.map_err(explain);
+        departure::until_granted(&context.out, name, Departure::Remove, attempt).await?;
         wait_until_removed(&folders, name).await?;
     }
     let was_removed = folders.was_removed();

@@ -6,7 +6,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use revoada::client::Client;
 use revoada::node::joining::{JoinProgress, JoiningMachine, join_cluster};
 use revoada_core::TransitionKind;
 use revoada_core::declaration::{ClusterDeclaration, FaceKind, prescribed_for};
@@ -16,13 +15,14 @@ use revoada_core::roles::MemberLiveness;
 use revoada_mesh::identity::load_or_create;
 use revoada_net::durable_file::{self, FileReaders};
 use revoada_net::random::random_bytes;
+use revoada_store::admin::ClusterStatus;
 use revoada_store::admin::declaring::{DeclarationRequest, PlannedDeclaration};
+use revoada_store::admin::departure::Departure;
 use revoada_store::admin::joining::JoinPermitRequest;
-use revoada_store::admin::{ClusterStatus, RoleRequest};
 use tokio::time::Instant;
 
 use super::up::{SHAPES, UpArguments, face_named};
-use super::{api_token, declaration_file, declare, last_copies};
+use super::{api_token, declaration_file, declare, role_request};
 use crate::confirm::confirm;
 use crate::connect::CommandContext;
 use crate::failure::CliError;
@@ -265,18 +265,13 @@ impl ReshapedCluster<'_> {
         let marker = self.folder.stale_token();
         durable_file::write(&marker, b"", FileReaders::Owner)
             .map_err(|error| CliError::file(format!("cannot write {}", marker.display()), &error))?;
-        let context = self.context;
-        let ask = async |nodes: &[&str]| context.call(async |client| client.last_copies(nodes).await).await;
-        let all: Vec<&str> = names.iter().map(String::as_str).collect();
-        if last_copies::count(&async || ask(&all).await).await?.blobs == 0 {
-            // One change of the membership is enough.
-            self.evict(&all).await?;
-        } else {
-            for name in all {
-                last_copies::wait(&context.out, name, async || ask(&[name]).await).await?;
-                self.evict(&[name]).await?;
-            }
+        for name in names {
+            role_request::depart(self.context, name, Departure::Remove, false).await?;
         }
+        self.until("the removed nodes are not replaced yet", |status| {
+            status.nodes.iter().all(|seen| !names.contains(&seen.name))
+        })
+        .await?;
         for name in names {
             if let Some(process) = LocalNodeProcess::find(self.folder, name) {
                 process.ended_within(EXIT_LIMIT).await;
@@ -285,18 +280,6 @@ impl ReshapedCluster<'_> {
         self.retire(names).await?;
         note(format!("removed {}", names.join(", ")));
         self.renew_token().await
-    }
-
-    /// Requests the removal of nodes, and waits until the cluster no longer has them.
-    async fn evict(&self, names: &[&str]) -> Result<(), CliError> {
-        for name in names {
-            let asked = async |client: &Client| client.request_role(name, RoleRequest::Remove, false).await;
-            self.context.call(asked).await?;
-        }
-        self.until("the removed nodes are not replaced yet", |status| {
-            status.nodes.iter().all(|seen| !names.contains(&seen.name.as_str()))
-        })
-        .await
     }
 
     /// Renews the token after a removal, which may have been interrupted.

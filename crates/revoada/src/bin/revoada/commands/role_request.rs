@@ -5,15 +5,14 @@ use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use revoada::client::{Client, ClientError};
-use revoada::node::PodsLeft;
 use revoada_core::error::ErrorKind;
 use revoada_core::text::counted;
 use revoada_store::access::users::OperatorTokenState;
+use revoada_store::admin::departure::{Departure, DepartureProgress};
 use revoada_store::admin::{ClusterStatus, GrantedRoleRequest, RoleRequest};
 
+use super::departure::{self, OUTAGE_MAX};
 use super::job::drain::{note_allocations, wait_until_empty};
-use super::last_copies;
 use crate::connect::{CommandContext, RespondingNode};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::local::machine::MachineFolders;
@@ -49,6 +48,9 @@ pub struct RemovedNode {
     /// Skips the confirmation prompt, which appears when only the current context selects the cluster
     #[arg(long)]
     pub yes: bool,
+    /// Does not wait for copies of data that only this node has, as for a stolen machine
+    #[arg(long)]
+    pub force: bool,
 }
 
 /// Returns the help below the options of one of these commands, which begins with an example.
@@ -84,10 +86,6 @@ const SILENT_MAX: Duration = Duration::from_secs(3);
 const TOKEN_CHECK_LIMIT: Duration = Duration::from_secs(5);
 /// Interval between two checks of its progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Interval between two attempts to evict the Pods of a node.
-const EVICTION_INTERVAL: Duration = Duration::from_secs(1);
-/// Longest outage of the cluster's Kubernetes that a drain waits for: more than a new leader and new API servers take.
-const OUTAGE_MAX: Duration = Duration::from_secs(30);
 
 /// Moves workloads off a node, and keeps it from being a voter
 #[derive(Debug, Args)]
@@ -101,13 +99,12 @@ pub struct DrainArguments {
 
 /// Drains a node, after its Pods have left it. The scheduler moves its allocations afterwards.
 pub async fn drain(context: &CommandContext, DrainArguments { of, keep_pods }: &DrainArguments) -> CommandOutcome {
-    if !keep_pods {
-        // A request that will be refused is refused before anything changes.
-        let asked = async |client: &Client| client.request_role(&of.node, RoleRequest::MayDrain, false).await;
-        context.call(asked).await.map_err(with_name_hint)?;
-        empty(context, &of.node).await?;
-    }
-    let granted = send(context, RoleRequest::Drain, of).await?;
+    let departure = if *keep_pods {
+        Departure::DrainKeepingPods
+    } else {
+        Departure::Drain
+    };
+    let granted = depart(context, &of.node, departure, of.wait).await?;
     if of.wait {
         wait_until_empty(context, &granted.node).await?;
     } else if !context.out.is_json() {
@@ -119,46 +116,32 @@ pub async fn drain(context: &CommandContext, DrainArguments { of, keep_pods }: &
     Ok(CommandExit::Done)
 }
 
-/// Evicts the Pods of a node, and returns when only those are left that belong to it, however long disruption budgets
-/// delay that; at once if the cluster runs no Kubernetes.
-async fn empty(context: &CommandContext, node: &str) -> Result<(), CliError> {
-    let mut reported = PodsLeft::default();
-    loop {
-        let left = with_retries(context, async |client| client.empty_of_pods(node).await).await;
-        let left = left.map_err(|error| error.hint(KEEP_PODS))?;
-        let Some(left) = left.filter(|left| !left.pods.is_empty()) else {
-            return Ok(());
-        };
-        if left != reported {
-            if reported == PodsLeft::default() {
-                note(format!(
-                    "{KEEP_PODS}; to cancel, press Ctrl-C and run `revoada restore {node}`"
-                ));
-            }
-            left.pods.iter().for_each(|pod| note(format!("waiting for {pod}")));
-            reported = left;
-        }
-        tokio::time::sleep(EVICTION_INTERVAL).await;
-    }
+/// Drains or removes a node, however long the leader has to wait for that.
+pub async fn depart(
+    context: &CommandContext,
+    node: &str,
+    departure: Departure,
+    wait: bool,
+) -> Result<GrantedRoleRequest, CliError> {
+    let attempt = async || -> Result<DepartureProgress, CliError> {
+        let asked = context.call(async |client| client.depart(node, departure, wait).await);
+        noting_a_wait(context, wait, asked).await
+    };
+    let granted = departure::until_granted(&context.out, node, departure, attempt).await?;
+    note_topology(&granted);
+    Ok(granted)
 }
 
-const KEEP_PODS: &str = "--keep-pods leaves the Pods on the node";
-
-/// Sends a request to the Kubernetes of the cluster, and repeats it during a short outage; none if there is no
-/// Kubernetes.
-async fn with_retries<T>(
-    context: &CommandContext,
-    ask: impl AsyncFn(&Client) -> Result<T, ClientError>,
-) -> Result<Option<T>, CliError> {
+/// Lets Kubernetes schedule Pods to a node again, if the cluster runs it. It waits out a short outage.
+async fn allow_pods(context: &CommandContext, node: &str) -> Result<(), CliError> {
     let deadline = Instant::now() + OUTAGE_MAX;
     loop {
-        match context.call(&ask).await {
-            Ok(answer) => return Ok(Some(answer)),
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+        match context.call(async |client| client.open_for_pods(node).await).await {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
             Err(error) if error.kind() == ErrorKind::Unavailable && Instant::now() < deadline => {
-                tokio::time::sleep(EVICTION_INTERVAL).await;
+                tokio::time::sleep(departure::PAUSE).await;
             }
-            Err(error) => return Err(error),
+            opened => return opened,
         }
     }
 }
@@ -172,25 +155,25 @@ pub async fn restore(context: &CommandContext, of: &OfNode) -> CommandOutcome {
             false => error,
         },
     )?;
-    let opened = with_retries(context, async |client| client.open_for_pods(&of.node).await).await;
+    let opened = allow_pods(context, &of.node).await;
     let by_hand = || format!("`kubectl uncordon {}` allows Pods on the node again", of.node);
     opened.map_err(|error| error.hint(by_hand()))?;
     Ok(done)
 }
 
 /// Removes a node, and returns when the cluster no longer has it. Another node replaces it first, if it votes.
-pub async fn remove(context: &CommandContext, RemovedNode { node, yes }: &RemovedNode) -> CommandOutcome {
+pub async fn remove(context: &CommandContext, RemovedNode { node, yes, force }: &RemovedNode) -> CommandOutcome {
     context
         .confirm_target(&format!("the node {node:?} will be removed permanently"), *yes)
         .await?;
-    let ask = async || context.call(async |client| client.last_copies(&[node]).await).await;
-    last_copies::wait(&context.out, node, ask)
-        .await
-        .map_err(with_name_hint)?;
     let voters_before = context.find().await?.status.cluster.redundancy.voters_declared;
     let had_token = !context.out.is_json() && accepts_operator_token(context).await == Some(true);
-    let asked = async |client: &Client| client.request_role(node, RoleRequest::Remove, false).await;
-    let mut granted = context.call(asked).await.map_err(with_name_hint)?;
+    let departure = if *force {
+        Departure::ForcedRemove
+    } else {
+        Departure::Remove
+    };
+    let mut granted = depart(context, node, departure, false).await?;
     let deadline = Instant::now() + REMOVED_WITHIN;
     let mut progress = match granted.done {
         true => RemovalProgress::Done,
@@ -299,27 +282,36 @@ async fn warn_of_consequences(context: &CommandContext, voters_before: u64) {
 }
 
 pub async fn run(context: &CommandContext, request: RoleRequest, of: &OfNode) -> CommandOutcome {
-    let granted = send(context, request, of).await?;
+    let asked = context.call(async |client| client.request_role(&of.node, request, of.wait).await);
+    let granted = noting_a_wait(context, of.wait, asked).await?;
+    note_topology(&granted);
     context.out.value(&granted, || outcome_text(request, &granted))?;
     Ok(CommandExit::Done)
 }
 
-async fn send(context: &CommandContext, request: RoleRequest, of: &OfNode) -> Result<GrantedRoleRequest, CliError> {
-    let mut asked = pin!(context.call(async |client| client.request_role(&of.node, request, of.wait).await));
-    let granted = match tokio::time::timeout(SILENT_MAX, &mut asked).await {
-        Ok(granted) => granted,
+/// Awaits the answer to a request, and says why it takes long if the request is to `wait`.
+async fn noting_a_wait<T>(
+    context: &CommandContext,
+    wait: bool,
+    asked: impl Future<Output = Result<T, CliError>>,
+) -> Result<T, CliError> {
+    let mut asked = pin!(asked);
+    let answer = match tokio::time::timeout(SILENT_MAX, &mut asked).await {
+        Ok(answer) => answer,
         Err(_) => {
-            if of.wait && !context.out.is_json() {
+            if wait && !context.out.is_json() {
                 note("waiting: a node keeps a new role for a minute, and a new voter has to catch up");
             }
             asked.await
         }
     };
-    let granted = granted.map_err(with_name_hint)?;
+    answer.map_err(with_name_hint)
+}
+
+fn note_topology(granted: &GrantedRoleRequest) {
     for why in &granted.why {
         note(format!("the cluster does not have its declared topology: {why}"));
     }
-    Ok(granted)
 }
 
 /// Adds the way to the right name, if the cluster has no such node.
