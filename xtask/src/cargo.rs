@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{LazyLock, Mutex, PoisonError};
+use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
@@ -60,34 +60,13 @@ pub fn target() -> Result<PathBuf> {
 pub fn command(target: &Path, arguments: &[&str]) -> Command {
     let mut command = bare();
     command.args(arguments).env("CARGO_TARGET_DIR", target);
-    if !is_edited() {
-        // Incremental state and line tables pay only for somebody who edits and debugs. A panic still names its line.
-        // Each unit of a crate compiles its own copies of inline functions, and two crates at a time keep all cores busy.
-        let units = std::thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(2));
+    if in_ci() {
+        // Nobody edits or debugs there. A panic still names its line.
         command
-            .env("CARGO_PROFILE_DEV_CODEGEN_UNITS", units.to_string())
             .env("CARGO_INCREMENTAL", "0")
             .env("CARGO_PROFILE_DEV_DEBUG", "false");
     }
     command
-}
-
-/// Returns true if this run reuses the incremental build of somebody who edits the code.
-pub fn is_edited() -> bool {
-    // Decided once, so that all steps of a run share their builds.
-    static IS_EDITED: LazyLock<bool> =
-        LazyLock::new(|| !in_ci() && target().is_ok_and(|target| has_incremental_build(&target)));
-    *IS_EDITED
-}
-
-/// Returns true if somebody has built the product in `target` with cargo's own commands, as people do who work on it.
-fn has_incremental_build(target: &Path) -> bool {
-    let crates = std::fs::read_dir(target.join("debug/incremental"))
-        .into_iter()
-        .flatten();
-    crates
-        .flatten()
-        .any(|entry| entry.file_name().to_string_lossy().starts_with("revoada"))
 }
 
 /// Runs `cargo metadata` with the lock file as it is.
@@ -127,20 +106,39 @@ pub fn test_targets() -> Result<BTreeSet<String>> {
         .collect())
 }
 
-/// Builds the release binary and says where it is.
-pub fn release_binary(target: &Path) -> Result<Option<PathBuf>> {
-    let status = command(target, &["build", "--release", "--package", "revoada"])
-        .status()
-        .context("cannot start cargo build")?;
-    Ok(status.success().then(|| target.join("release").join("revoada")))
+/// An optimized profile of `Cargo.toml`.
+#[derive(Debug, Clone, Copy)]
+pub enum Profile {
+    /// For long tests: what `cargo build --release` gives.
+    Release,
+    /// For packages and published figures.
+    Dist,
 }
 
-/// The binary that `REVOADA_BIN` names, or else the release build, made if need be.
-pub fn measured_binary(target: &Path) -> Result<PathBuf> {
+impl Profile {
+    /// The name in `Cargo.toml`, which is also that of its folder in the target folder.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Release => "release",
+            Self::Dist => "dist",
+        }
+    }
+}
+
+/// Builds the program and returns its path; none if the build fails.
+pub fn build_binary(target: &Path, profile: Profile) -> Result<Option<PathBuf>> {
+    let status = command(target, &["build", "--profile", profile.name(), "--package", "revoada"])
+        .status()
+        .context("cannot start cargo build")?;
+    Ok(status.success().then(|| target.join(profile.name()).join("revoada")))
+}
+
+/// The binary that `REVOADA_BIN` names, or else the one of `profile`, built if need be.
+pub fn binary(target: &Path, profile: Profile) -> Result<PathBuf> {
     if let Some(given) = std::env::var_os("REVOADA_BIN") {
         return Ok(PathBuf::from(given));
     }
-    release_binary(target)?.context("the release build failed")
+    build_binary(target, profile)?.with_context(|| format!("the {} build failed", profile.name()))
 }
 
 /// The program `name` as the search path finds it.
@@ -162,20 +160,4 @@ fn bare() -> Command {
         }
     }
     command
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_build_of_xtask_itself_is_no_sign_of_work_on_the_product() {
-        let target = tempfile::tempdir().unwrap();
-        let build = |name: &str| std::fs::create_dir_all(target.path().join("debug/incremental").join(name)).unwrap();
-        assert!(!has_incremental_build(target.path()));
-        build("xtask-1wnvx5g4bqs0y");
-        assert!(!has_incremental_build(target.path()));
-        build("revoada_core-0f3cmjqk2vh7z");
-        assert!(has_incremental_build(target.path()));
-    }
 }

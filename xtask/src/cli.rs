@@ -1,4 +1,4 @@
-//! A cluster of the release binary, driven only through its command line.
+//! A cluster of an optimized build, driven only through its command line.
 //!
 //! Measurements use what users use. Rejected: the library and the control sockets; the page could then not show the
 //! commands that were measured.
@@ -74,7 +74,7 @@ impl CommandLineCluster {
             .command(arguments)
             .stdout(Stdio::null())
             .status()
-            .context("cannot start the release binary")?;
+            .context("cannot start revoada")?;
         if !status.success() {
             bail!("revoada {} exited with {status}", arguments.join(" "));
         }
@@ -88,7 +88,7 @@ impl CommandLineCluster {
             .args(["-o", "json"])
             .stderr(Stdio::inherit())
             .output()
-            .context("cannot start the release binary")?;
+            .context("cannot start revoada")?;
         if !matches!(output.status.code(), Some(0 | 1)) {
             bail!("revoada {} exited with {}", arguments.join(" "), output.status);
         }
@@ -99,7 +99,7 @@ impl CommandLineCluster {
     /// Runs a command that has to succeed, and returns its output.
     pub fn text(&self, arguments: &[&str]) -> Result<String> {
         let output = self.command(arguments).stderr(Stdio::inherit()).output();
-        let output = output.context("cannot start the release binary")?;
+        let output = output.context("cannot start revoada")?;
         if !output.status.success() {
             bail!("revoada {} exited with {}", arguments.join(" "), output.status);
         }

@@ -88,7 +88,7 @@ impl EtcdSuiteOutcome {
 
 /// Runs the named tests, or all, and prints the summary.
 pub fn alone(names: &[&str]) -> Result<bool> {
-    let binary = cargo::measured_binary(&cargo::target()?)?;
+    let binary = cargo::binary(&cargo::target()?, cargo::Profile::Release)?;
     let outcome = run(&binary, names)?;
     println!("{}", outcome.summary());
     Ok(outcome.failed.is_empty())

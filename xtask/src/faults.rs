@@ -87,15 +87,7 @@ pub fn program() -> Result<PathBuf> {
         "--message-format",
         "json-render-diagnostics",
     ];
-    let target = cargo::target()?;
-    let mut command = cargo::command(&target, &arguments);
-    // The same build as that of `cargo xtask test`.
-    if !cargo::is_edited()
-        && let Some(linting) = test::LintingBuild::prepare(&target)?
-    {
-        linting.select(&mut command);
-    }
-    let output = command
+    let output = cargo::command(&cargo::target()?, &arguments)
         .stderr(Stdio::inherit())
         .output()
         .context("cannot start cargo test")?;
@@ -115,7 +107,7 @@ pub fn run(plan: &FaultTestPlan) -> Result<bool> {
     let target = cargo::target()?;
     let logs = target.join("xtask/faults");
     fs::create_dir_all(&logs).with_context(|| format!("cannot create {}", logs.display()))?;
-    let (program, binary) = (program()?, cargo::measured_binary(&target)?);
+    let (program, binary) = (program()?, cargo::binary(&target, cargo::Profile::Release)?);
     let listed = round(&program, plan.only.as_deref()).arg("--list").output();
     let listed = listed.context("cannot start the tests")?;
     let peers = match peers::build(&needed_peers(&String::from_utf8_lossy(&listed.stdout))) {

@@ -41,7 +41,7 @@ const WHOLE_MAX: Duration = Duration::from_secs(120);
 
 /// Runs the tests whose names contain one of these texts, or all.
 pub fn alone(texts: &[&str]) -> Result<bool> {
-    run(&cargo::measured_binary(&cargo::target()?)?, texts)
+    run(&cargo::binary(&cargo::target()?, cargo::Profile::Release)?, texts)
 }
 
 /// Runs the tests against `binary`, with and without kills; returns true if all passed.

@@ -22,7 +22,7 @@ const DRILLS: &[&str] = &[
 
 /// The same as [`run`], with the binary that `REVOADA_BIN` names, or the release build.
 pub fn alone() -> Result<bool> {
-    run(&cargo::measured_binary(&cargo::target()?)?)
+    run(&cargo::binary(&cargo::target()?, cargo::Profile::Release)?)
 }
 
 /// Runs all and prints the results; tells whether all reached their goal.

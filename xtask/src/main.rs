@@ -15,6 +15,7 @@ mod kubernetes_suite;
 mod long;
 mod package;
 mod peers;
+mod released;
 mod shared_target;
 mod sim;
 mod soak;
@@ -28,19 +29,18 @@ const USAGE: &str = "\
 usage: cargo xtask COMMAND
 
   tidy
-      Checks the crate graph, purity, names, comments, docs, licences,
+      Checks the crate graph, import circles, purity, texts, links, licences,
       formatting and lints.
   test [--long] [--only STEP]…
       Runs everything that CI runs. --long adds tests that take hours. --only
-      selects the steps whose names, printed after ==>, contain STEP. Outside
-      CI it reuses an existing `cargo test` build; otherwise it builds without
-      incremental compilation and debug info.
+      selects the steps whose names, printed after ==>, contain STEP. With CI
+      set, it builds without incremental compilation and debug info.
   long
       Runs five drills 20 times each, then ten minutes of full write load.
   docs [--write] [PAGE]…
       Runs the manual's commands, or regenerates the declaration reference.
   bench [--quick] [PART]…
-      Benchmarks the release binary and updates docs/benchmarks.md. --quick
+      Benchmarks the profile `dist` and updates docs/benchmarks.md. --quick
       shortens the runs and saves nothing. PART is writes, five, drills,
       resources, costs, steady, kubernetes, simulation or build (default: all,
       then `bench etcd`).

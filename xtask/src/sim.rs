@@ -1,4 +1,4 @@
-//! `cargo xtask sim`: many seeds of simulated clusters, in a build that is optimized for speed.
+//! `cargo xtask sim`: many seeds of simulated clusters, in a release build.
 //!
 //! The simulation reads the arguments itself (`crates/revoada-sim/examples/simulate.rs`).
 
@@ -28,7 +28,7 @@ pub fn run(arguments: &[&str]) -> Result<ExitCode> {
 pub fn command(target: &Path) -> Command {
     let arguments = [
         "run",
-        "--profile=simulation",
+        "--release",
         "--quiet",
         "--locked",
         "-p",

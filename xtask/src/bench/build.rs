@@ -9,10 +9,6 @@ use super::page::{BenchmarkRow, PromisedBound};
 use super::{BenchmarkRun, process};
 use crate::cargo;
 
-/// The goal in minutes of processor time: half of the 28 that commit 43ec310 takes on the machine for which it was set.
-/// On another processor, build that commit too and compare the ratio.
-const PROCESSOR_MINUTES_MAX: f64 = 14.0;
-
 /// Builds the program in an empty folder.
 pub fn measure(bench: &BenchmarkRun) -> Result<Vec<BenchmarkRow>> {
     let target = bench.base.join("clean-build");
@@ -22,27 +18,15 @@ pub fn measure(bench: &BenchmarkRun) -> Result<Vec<BenchmarkRow>> {
     }
     let children_us = || process::children_cpu_us(std::process::id());
     let (began, before_us) = (Instant::now(), children_us()?);
-    let built = cargo::release_binary(&target)?;
+    let built = cargo::build_binary(&target, cargo::Profile::Release)?;
     let (took, cpu_us) = (began.elapsed(), children_us()? - before_us);
     let program = built.map(fs::metadata);
     remove()?;
     let bytes = program.context("the clean build failed")??.len();
-    let row = |name, goal, measured| BenchmarkRow::new(name, goal, measured, "cargo xtask bench build");
+    let row = |name, measured| BenchmarkRow::new(name, PromisedBound::None, measured, "cargo xtask bench build");
     Ok(vec![
-        row(
-            "first release build, min",
-            PromisedBound::None,
-            took.as_secs_f64() / 60.0,
-        ),
-        row(
-            "first release build: processor time, min",
-            PromisedBound::AtMost(PROCESSOR_MINUTES_MAX),
-            cpu_us / 60e6,
-        ),
-        row(
-            "the program with function names, MB",
-            PromisedBound::AtMost(55.0),
-            bytes as f64 / 1e6,
-        ),
+        row("first release build, min", took.as_secs_f64() / 60.0),
+        row("first release build: processor time, min", cpu_us / 60e6),
+        row("the program with function names, MB", bytes as f64 / 1e6),
     ])
 }

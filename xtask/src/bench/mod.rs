@@ -1,4 +1,4 @@
-//! Measures the cluster through the release binary, and updates docs/benchmarks.json and the page made of it.
+//! Measures the cluster through the program of the profile `dist`, and updates docs/benchmarks.json and its page.
 //!
 //! Each part starts a cluster of its own below the target folder, on the disk that is built on: a temporary folder may
 //! be memory, where a sync costs nothing. Figures of parts that were not measured this time stay as they are.
@@ -95,11 +95,11 @@ impl BenchmarkPlan {
     }
 }
 
-/// Measures the binary that `REVOADA_BIN` names, or the release build. Keeps the results unless the plan is quick, and
+/// Measures the binary that `REVOADA_BIN` names, or the `dist` build. Keeps the results unless the plan is quick, and
 /// tells whether every goal was reached.
 pub fn run(plan: &BenchmarkPlan) -> Result<bool> {
     let target = cargo::target()?;
-    let binary = cargo::measured_binary(&target)?;
+    let binary = cargo::binary(&target, cargo::Profile::Dist)?;
     let size = if plan.quick { &QUICK } else { &FULL };
     let bench = BenchmarkRun {
         binary,

@@ -100,8 +100,9 @@ All nodes and their clients share one machine. A figure in bold misses its goal.
 figure's day and exact command, and many more figures that have no goal. Figures of different days may come from different
 machines.
 
-Unless a row says otherwise, figures are of `cargo build --release`. Under full load, the [packages](install.md), which use
-musl, are 3 to 25 % slower.
+The command measures `cargo build --profile dist`, or the program that `REVOADA_BIN` names; build time and size are those of
+`cargo build --release`. Figures up to 0.7.0 are of the release build of that time, which had link-time optimization.
+The [packages](install.md) also use `dist`, with musl; under full load, those of 0.7.0 were 3 to 25 % slower.
 
 "#;
 const OWN_HEAD: &str = "\
@@ -188,13 +189,13 @@ fn long_test_row(entry: &Value) -> String {
     format!("| {figure} | {goal} | {measured} | {method} | `{command}` |\n")
 }
 
-/// The figures that have a goal, and the first one of each group that has no goal at all.
+/// The figures that have a goal, those of the build, and the first one of each other group that has no goal at all.
 fn shown<'a>(list: &'a Value, group: &'a str) -> impl Iterator<Item = &'a Value> {
     let entries = list.as_array().map_or(&[][..], Vec::as_slice);
     let has_goal = |entry: &Value| entry["goal"] != "";
     entries.iter().filter(move |entry| {
         let mut siblings = entries.iter().filter(|other| other[group] == entry[group]);
-        has_goal(entry) || siblings.clone().next() == Some(entry) && !siblings.any(has_goal)
+        has_goal(entry) || entry[group] == "build" || siblings.clone().next() == Some(entry) && !siblings.any(has_goal)
     })
 }
 

@@ -12,7 +12,7 @@ use anyhow::{Context, Result, anyhow, ensure};
 use super::console::{self, CLONE, ConsoleBlock};
 use super::{DocsReport, is_manual};
 use crate::source::{self, SourceFile};
-use crate::{cargo, test};
+use crate::{cargo, released, test};
 
 /// The programs that a block may need: those that a machine for tests has. Any other need would never be met.
 const PROGRAMS: [&str; 9] = [
@@ -24,7 +24,7 @@ const PROGRAMS: [&str; 9] = [
     "kubectl",
     "nomad",
     "openssl",
-    "revoada-old",
+    released::OLD_PROGRAM,
 ];
 
 /// Returns true if a block is not for the empty folder of its page.

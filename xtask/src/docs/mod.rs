@@ -18,6 +18,7 @@ use std::time::Instant;
 use anyhow::{Context, Result, anyhow, bail};
 use serde_json::Value;
 
+use crate::released::{self, OLD_PROGRAM};
 use crate::source::{self, SourceFile};
 use crate::{cargo, test};
 use console::{ConsoleBlock, PageCommand};
@@ -50,6 +51,8 @@ Markers in a page:
   ```console needs=\"a, b\"  runs only if the programs a and b are installed
   ```console needs=\"a clone of this repository\"
                            runs in this checkout, in `cargo xtask test --long`
+  ```console needs=\"revoada-old\"
+                           runs once with each program in ../shared/released
   ```console test=\"NAME\"   the function NAME reads the page and runs the block
   $ revoada …  # fails     the command must exit with a non-zero code
   a line without `$ `      the command above it must print this line
@@ -80,7 +83,7 @@ impl DocsArguments {
 
 /// Runs the pages that are named, or all, or writes the reference; tells whether everything was right.
 pub fn run(arguments: &DocsArguments) -> Result<bool> {
-    let binary = cargo::measured_binary(&cargo::target()?)?;
+    let binary = cargo::binary(&cargo::target()?, cargo::Profile::Release)?;
     if arguments.write {
         write_reference(&binary)?;
         return Ok(true);
@@ -151,11 +154,41 @@ fn check_pages(binary: &Path, peers: Option<&Path>, names: &[String]) -> Result<
             }
         }
         blocks.retain(|block| !elsewhere::runs_elsewhere(block));
-        if errors.is_empty() && !blocks.is_empty() {
-            run_page(page, &blocks, binary, peers, &mut report)?;
+        if errors.is_empty() {
+            run_blocks(page, blocks, binary, peers, &mut report)?;
         }
     }
     Ok(report)
+}
+
+/// Runs the blocks of a page. Those that need an old program run apart from the others, once for each released version.
+fn run_blocks(
+    page: &SourceFile,
+    blocks: Vec<ConsoleBlock>,
+    binary: &Path,
+    peers: Option<&Path>,
+    report: &mut DocsReport,
+) -> Result<()> {
+    let releases = released::all()?;
+    let has_releases = !releases.is_empty() && cargo::on_path("zstd").is_some();
+    let (upgrades, others): (Vec<_>, Vec<_>) = blocks
+        .into_iter()
+        .partition(|block| has_releases && block.needs.as_deref() == Some(OLD_PROGRAM));
+    if !others.is_empty() {
+        run_page(page, &others, binary, peers, report)?;
+    }
+    if upgrades.is_empty() {
+        return Ok(());
+    }
+    for release in releases {
+        let programs = release.unpack_program(&cargo::target()?)?;
+        let page = SourceFile {
+            path: format!("{}@{}", page.path, release.commit),
+            text: page.text.clone(),
+        };
+        run_page(&page, &upgrades, binary, Some(&programs), report)?;
+    }
+    Ok(())
 }
 
 /// A block of commands that did not run.

@@ -5,7 +5,7 @@ use md5::{Digest as _, Md5};
 
 use super::archive::{ar, gzip, tar};
 use super::files::{NEEDRESTART, PackagedFile};
-use super::{HOMEPAGE, NAME, PackageContent, SUMMARY, VERSION, hex, scripts};
+use super::{NAME, PackageContent, SUMMARY, VERSION, hex, scripts};
 
 /// The folder in which Debian's zsh looks for the completions of packages; others look in [`ZSH_FOLDER`].
 const DEBIAN_ZSH_FOLDER: &str = "usr/share/zsh/vendor-completions/";
@@ -53,8 +53,8 @@ fn control(content: &PackageContent<'_>) -> String {
     let architecture = content.architecture.debian();
     let description = scripts::DESCRIPTION.trim().replace('\n', "\n ");
     format!(
-        "Package: {NAME}\nVersion: {VERSION}\nArchitecture: {architecture}\nMaintainer: The revoada authors <{HOMEPAGE}>\n\
-         Installed-Size: {kib}\nDepends: passwd\nSection: admin\nPriority: optional\nHomepage: {HOMEPAGE}\n\
+        "Package: {NAME}\nVersion: {VERSION}\nArchitecture: {architecture}\nMaintainer: The revoada authors\n\
+         Installed-Size: {kib}\nDepends: passwd\nSection: admin\nPriority: optional\n\
          Description: {SUMMARY}\n {description}\n"
     )
 }

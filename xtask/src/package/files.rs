@@ -125,11 +125,10 @@ fn copyright() -> Result<String> {
     });
     Ok(format!(
         "Format: https://www.debian.org/doc/packaging-manuals/copyright-format/1.0/\n\
-         Upstream-Name: {}\nSource: {}\n\nFiles: *\nCopyright: {}\nLicense: Apache-2.0 or MIT\n\n\
+         Upstream-Name: {}\n\nFiles: *\nCopyright: {}\nLicense: Apache-2.0 or MIT\n\n\
          License: Apache-2.0\n The text is in /usr/share/common-licenses/Apache-2.0 and at\n \
          https://www.apache.org/licenses/LICENSE-2.0.\n\nLicense: MIT\n{}",
         super::NAME,
-        super::HOMEPAGE,
         holder
             .unwrap_or("the authors of revoada")
             .trim_start_matches("Copyright")

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::archive::{gzip, tar};
 use super::files::PackagedFile;
-use super::{HOMEPAGE, LICENCE, NAME, PackageContent, SUMMARY, VERSION, sha256};
+use super::{LICENCE, NAME, PackageContent, SUMMARY, VERSION, sha256};
 
 const PROGRAM: &str = "usr/bin/revoada";
 /// Commands use it for files that they do not keep.
@@ -67,7 +67,6 @@ fn config(content: &PackageContent<'_>, layer: &str) -> Value {
         "org.opencontainers.image.title": NAME,
         "org.opencontainers.image.description": SUMMARY,
         "org.opencontainers.image.version": VERSION,
-        "org.opencontainers.image.source": HOMEPAGE,
         "org.opencontainers.image.licenses": LICENCE,
     });
     json!({

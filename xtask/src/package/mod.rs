@@ -31,8 +31,8 @@ pub const USAGE: &str = "\
 usage: cargo xtask package [--only x86-64|arm64] [--out DIR]
 
 Builds a static binary, a .deb, an .rpm and a container image for each
-architecture whose Rust target is installed. The same commit produces the same
-files.
+architecture whose Rust target is installed, with the profile `dist`. The same
+commit produces the same files.
 
   --only ARCH  builds for one architecture
   --out DIR    output folder (default: `package` in cargo's target folder)
@@ -48,7 +48,6 @@ for that target.
 
 const NAME: &str = "revoada";
 const VERSION: &str = env!("CARGO_PKG_VERSION");
-const HOMEPAGE: &str = env!("CARGO_PKG_REPOSITORY");
 const LICENCE: &str = env!("CARGO_PKG_LICENSE");
 const SUMMARY: &str = "control plane that keeps a cluster in its declared topology";
 

@@ -10,7 +10,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
-use crate::cargo;
+use crate::cargo::{self, Profile};
 
 /// The processors for which there are packages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -110,7 +110,8 @@ pub fn build(architecture: Architecture, target: &Path) -> Result<PathBuf> {
     architecture.check_toolchain()?;
     let arguments = [
         "build",
-        "--release",
+        "--profile",
+        Profile::Dist.name(),
         "--locked",
         "--package",
         "revoada",
@@ -128,7 +129,7 @@ pub fn build(architecture: Architecture, target: &Path) -> Result<PathBuf> {
     if !status.success() {
         bail!("the build for {triple} failed");
     }
-    Ok(target.join(triple).join("release").join("revoada"))
+    Ok(target.join(triple).join(Profile::Dist.name()).join("revoada"))
 }
 
 /// The flags by which messages of the program name sources as `/revoada/…`, `/cargo/…` and `/rustc/…`.
@@ -164,7 +165,7 @@ fn registries() -> Result<Vec<PathBuf>> {
 pub fn runnable(architecture: Architecture, program: &Path, target: &Path) -> Result<PathBuf> {
     match Architecture::of_machine() == Some(architecture) {
         true => Ok(program.to_owned()),
-        false => cargo::measured_binary(target),
+        false => cargo::binary(target, Profile::Release),
     }
 }
 

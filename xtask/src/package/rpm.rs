@@ -11,7 +11,7 @@ use md5::{Digest as _, Md5};
 use super::archive::gzip;
 use super::files::{DATA, NEEDRESTART, PackagedFile};
 use super::rpm_header::{RpmValue as V, render};
-use super::{HOMEPAGE, LICENCE, NAME, PackageContent, SUMMARY, VERSION, scripts, sha256};
+use super::{LICENCE, NAME, PackageContent, SUMMARY, VERSION, scripts, sha256};
 
 /// The number of the package among those of one version.
 pub const RELEASE: &str = "1";
@@ -100,7 +100,6 @@ fn fields(content: &PackageContent<'_>) -> BTreeMap<u32, V> {
         (1006, V::integer(content.time)),
         (1014, V::text(LICENCE)),
         (1016, V::Translated("System Environment/Daemons".to_owned())),
-        (1020, V::text(HOMEPAGE)),
         (1021, V::text("linux")),
         (1022, V::text(machine)),
         // Without it the package counts as one of sources.

@@ -5,7 +5,6 @@
 
 mod failures;
 mod lanes;
-mod linting_build;
 mod output;
 mod packages;
 mod plan;
@@ -19,9 +18,9 @@ use std::time::Instant;
 
 use anyhow::{Context, Result};
 
+use crate::released::{BESIDE_CHECKOUT, OLD_PROGRAM};
 use crate::{cargo, docs, etcd_suite, kubernetes_suite, long, peers, tidy};
 use lanes::side_by_side;
-pub use linting_build::LintingBuild;
 pub use plan::TestRunPlan;
 use plan::{
     BUILD_PEERS, CARGO_DENY, CLIPPY, COMPILING, DOCUMENTATION_TESTS, ETCDS_OWN_TESTS, FORMAT, GENERATED_CODE,
@@ -88,11 +87,6 @@ pub fn run(plan: &TestRunPlan) -> Result<bool> {
     step(&mut report, FORMAT, || Ok(passed(tidy::formatting(&target)?)))?;
     step(&mut report, TIDY, || Ok(passed(tidy::check()?)))?;
     dependencies(&mut report, &target)?;
-    // Long tests repay optimization, and somebody who edits has a build already.
-    let linting = match length == TestRunLength::Usual && !cargo::is_edited() {
-        true => LintingBuild::prepare(&target)?,
-        false => None,
-    };
     let mut suites = CargoSuites {
         length,
         began,
@@ -100,7 +94,6 @@ pub fn run(plan: &TestRunPlan) -> Result<bool> {
         not_run: std::env::temp_dir().join(format!("revoada-not-run-{}", std::process::id())),
         peers: None,
         release: None,
-        linting,
     };
     // Peers wait for the network while cargo compiles.
     suites.peers = side_by_side(
@@ -223,7 +216,7 @@ fn release_build(report: &mut TestRunReport, target: &Path) -> Result<Option<Pat
     }
     let mut release = None;
     needed_step(report, RELEASE_BUILD, || {
-        release = cargo::release_binary(target)?;
+        release = cargo::build_binary(target, cargo::Profile::Release)?;
         Ok(passed(release.is_some()))
     })?;
     Ok(release)
@@ -239,10 +232,7 @@ fn program(suites: &CargoSuites) -> Option<PathBuf> {
 fn as_a_user(report: &mut TestRunReport, suites: &CargoSuites) -> Result<()> {
     let Some(program) = program(suites) else { return Ok(()) };
     released::check(report, &program)?;
-    manual_step(report, MANUAL, || {
-        suites.peers.as_deref().map_or(Ok(()), released::provide_old_program)?;
-        docs::check(&program, suites.peers.as_deref())
-    })
+    manual_step(report, MANUAL, || docs::check(&program, suites.peers.as_deref()))
 }
 
 /// Runs a step that checks pages, and keeps the output of the commands that failed.
@@ -258,7 +248,7 @@ fn manual_step(report: &mut TestRunReport, name: &str, check: impl FnOnce() -> R
     report.outcomes.failures.extend(details);
     for block in skipped {
         let need = match block.need.as_str() {
-            released::OLD_PROGRAM => released::BESIDE_CHECKOUT,
+            OLD_PROGRAM => BESIDE_CHECKOUT,
             program => program,
         };
         report.not_run.push(NotRun::new(block.place, format!("needs {need}")));
@@ -386,7 +376,7 @@ mod tests {
 
     #[test]
     fn a_skipped_block_of_the_manual_fails_ci_unless_it_needs_a_released_program() {
-        for (need, passes_ci) in [("jq", false), (released::OLD_PROGRAM, true)] {
+        for (need, passes_ci) in [("jq", false), (OLD_PROGRAM, true)] {
             let mut report = TestRunReport {
                 only: vec![MANUAL.to_owned()],
                 ..TestRunReport::default()

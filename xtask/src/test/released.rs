@@ -1,25 +1,17 @@
 //! The program that was built, against released versions: it opens what they stored, and still has their commands, flags
 //! and JSON fields.
 //!
-//! The archives and the scripts that judge are beside the checkout, because they hold the released programs. Rejected:
-//! copies in the repository, 15 MB for each release.
+//! The scripts that judge are beside the checkout, with the released versions.
 
-use std::fs;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 
 use super::report::{NotRun, TestRunReport};
 use super::step;
+use crate::released::{self, BESIDE_CHECKOUT, Release};
 use crate::{cargo, peers};
-
-/// The folder of all released versions, from the root of the workspace.
-pub const BESIDE_CHECKOUT: &str = "../shared/released";
-
-/// The name under which the manual runs a released program.
-pub const OLD_PROGRAM: &str = "revoada-old";
 
 /// Runs both scripts for each released version. What is missing for one of them is reported as not run.
 pub fn check(report: &mut TestRunReport, binary: &Path) -> Result<()> {
@@ -28,10 +20,10 @@ pub fn check(report: &mut TestRunReport, binary: &Path) -> Result<()> {
         report.not_run.push(NotRun::new("released versions", reason));
         return Ok(());
     }
-    for version in versions(&released)? {
+    for version in released::all()? {
         let [surface, files] = step_names(&version);
         step(report, &surface, || {
-            let arguments = [binary, &version.join("surface.json")];
+            let arguments = [binary, &version.folder.join("surface.json")];
             judged(&released.join("surface"), &arguments)
         })?;
         if !report.wants(&files) {
@@ -40,7 +32,7 @@ pub fn check(report: &mut TestRunReport, binary: &Path) -> Result<()> {
         let etcdctl = missing(&released, &["zstd"]).map_or_else(etcdctl, Err);
         match etcdctl {
             Ok(etcdctl) => step(report, &files, || {
-                judged(&released.join("open"), &[binary, &etcdctl, &version])
+                judged(&released.join("open"), &[binary, &etcdctl, &version.folder])
             })?,
             Err(reason) => report.not_run.push(NotRun::new(files, reason)),
         }
@@ -50,51 +42,11 @@ pub fn check(report: &mut TestRunReport, binary: &Path) -> Result<()> {
 
 /// Returns the names of the steps of [`check`].
 pub fn steps() -> Result<Vec<String>> {
-    let released = cargo::root().join(BESIDE_CHECKOUT);
-    if !released.is_dir() {
-        return Ok(Vec::new());
-    }
-    Ok(versions(&released)?
-        .iter()
-        .flat_map(|version| step_names(version))
-        .collect())
+    Ok(released::all()?.iter().flat_map(step_names).collect())
 }
 
-fn step_names(version: &Path) -> [String; 2] {
-    let name = version.file_name().unwrap_or_default().to_string_lossy();
-    [format!("surface of {name}"), format!("files of {name}")]
-}
-
-/// Puts the program of a released version among the peers, for the page about upgrades. Does nothing if there is none.
-pub fn provide_old_program(peers: &Path) -> Result<()> {
-    let released = cargo::root().join(BESIDE_CHECKOUT);
-    if missing(&released, &["zstd"]).is_some() {
-        return Ok(());
-    }
-    let Some(version) = versions(&released)?.pop() else {
-        return Ok(());
-    };
-    let (archive, program) = (version.join("revoada.zst"), peers.join(OLD_PROGRAM));
-    // Other runs share the folder, and may be running the program.
-    let unfinished = peers.join(format!("{OLD_PROGRAM}.{}", std::process::id()));
-    let unpacked = unpack(&archive, &unfinished).and_then(|()| {
-        fs::rename(&unfinished, &program).with_context(|| format!("cannot replace {}", program.display()))
-    });
-    if unpacked.is_err() {
-        // There may be no such file.
-        let _ = fs::remove_file(&unfinished);
-    }
-    unpacked
-}
-
-fn unpack(archive: &Path, program: &Path) -> Result<()> {
-    let mut command = Command::new("zstd");
-    command.args(["--decompress", "--force", "--quiet", "-o"]);
-    let status = command.args([program, archive]).status();
-    let status = status.context("cannot start zstd")?;
-    ensure!(status.success(), "cannot unpack {}", archive.display());
-    fs::set_permissions(program, fs::Permissions::from_mode(0o755))
-        .with_context(|| format!("cannot make {} executable", program.display()))
+fn step_names(Release { commit, .. }: &Release) -> [String; 2] {
+    [format!("surface of {commit}"), format!("files of {commit}")]
 }
 
 fn etcdctl() -> Result<PathBuf, String> {
@@ -109,18 +61,6 @@ fn missing(released: &Path, programs: &[&str]) -> Option<String> {
     }
     let missing = programs.iter().find(|program| cargo::on_path(program).is_none());
     missing.map(|program| format!("needs {program}"))
-}
-
-/// The folders of the versions, by name.
-fn versions(released: &Path) -> Result<Vec<PathBuf>> {
-    let failed = || format!("cannot list {}", released.display());
-    let mut versions = Vec::new();
-    for entry in fs::read_dir(released).with_context(failed)? {
-        let path = entry.with_context(failed)?.path();
-        versions.extend(path.is_dir().then_some(path));
-    }
-    versions.sort();
-    Ok(versions)
 }
 
 /// Runs a script to its end: whether it succeeded, with the last line that it printed.
@@ -143,6 +83,8 @@ fn judged(script: &Path, arguments: &[&Path]) -> Result<Result<String, String>> 
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]

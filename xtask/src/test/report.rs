@@ -21,7 +21,7 @@ pub const OUT_OF_TIME: &str = "out of time:";
 const UNSERVED: &[&str] = &[
     "the advisory database",
     "a Go toolchain",
-    super::released::BESIDE_CHECKOUT,
+    crate::released::BESIDE_CHECKOUT,
 ];
 
 /// The failure of a whole run in which cargo ran no test, or changed the format of its output.

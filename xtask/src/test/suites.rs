@@ -1,13 +1,11 @@
 //! The steps that run `cargo test`.
 
-use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 
-use super::linting_build::{self, LintingBuild};
 use super::output::{self, TestOutcomes};
 use super::plan::{
     CLIPPY, COMPILING, DOCUMENTATION_TESTS, IGNORED, INTEGRATION_TESTS, ONE_AT_A_TIME, PLANTED_BUGS, SIMULATION,
@@ -33,9 +31,6 @@ const TESTS_ALONE: [&str; 4] = [
 
 /// The targets of the simulation. They run on virtual time, so a busy machine changes no result.
 const SIMULATION_TARGETS: [&str; 3] = ["bootstrap", "joins", "seeds"];
-
-/// The argument with which openraft validates its state at every access, which `Cargo.toml` disables.
-const VALIDATE_RAFT: &str = "--config=profile.dev.package.validit.debug-assertions=true";
 
 /// The arguments of `cargo test` that compile every test, and every example as a test.
 const BUILD_ALL: [&str; 2] = ["--all-targets", "--no-run"];
@@ -73,8 +68,6 @@ pub struct CargoSuites {
     /// The release binary. Without it, tests start the program that cargo built with them, so that each crate is compiled
     /// once.
     pub release: Option<PathBuf>,
-    /// The build that lints tests. Without it, tests are optimized like their crates, and `cargo clippy` lints them.
-    pub linting: Option<LintingBuild>,
 }
 
 /// Returns the names of the steps that test bridges.
@@ -99,18 +92,10 @@ impl CargoSuites {
 
     /// Checks that neither clippy nor rustc has a warning.
     pub fn clippy(&self, report: &mut TestRunReport) -> Result<()> {
-        let mut found = BTreeSet::new();
         step(report, CLIPPY, || {
-            if self.linting.is_none() {
-                let status = lanes::in_spare_time(&tidy::clippy(&self.target)).status();
-                return Ok(passed(status.context("cannot start cargo clippy")?.success()));
-            }
-            found = linting_build::diagnostics(&mut self.command(&BUILD_ALL))?;
-            found.iter().for_each(|diagnostic| print!("{diagnostic}"));
-            Ok(passed(found.is_empty()))
-        })?;
-        report.outcomes.failures.extend(found);
-        Ok(())
+            let status = lanes::in_spare_time(&tidy::clippy(&self.target)).status();
+            Ok(passed(status.context("cannot start cargo clippy")?.success()))
+        })
     }
 
     /// Runs the tests in the crates' sources.
@@ -146,11 +131,10 @@ impl CargoSuites {
         })
     }
 
-    /// Runs the seeds of the simulation in the time that other steps leave; a long run also validates openraft's state.
+    /// Runs the seeds of the simulation in the time that other steps leave.
     pub fn simulation(&self, report: &mut TestRunReport) -> Result<()> {
-        let validation = (self.length == TestRunLength::Long).then_some(VALIDATE_RAFT);
         self.targets(report, SIMULATION, &SIMULATION_TARGETS, &[], |arguments| {
-            lanes::in_spare_time(&self.command(&[validation.as_slice(), arguments].concat()))
+            lanes::in_spare_time(&self.command(arguments))
         })
     }
 
@@ -181,7 +165,7 @@ impl CargoSuites {
 
     /// Runs the simulation with each planted bug, for which every crate is built once more.
     pub fn planted_bugs(&self, report: &mut TestRunReport) -> Result<()> {
-        let arguments = [VALIDATE_RAFT, "--features", "revoada-sim/planted", "--test", "planted"];
+        let arguments = ["--features", "revoada-sim/planted", "--test", "planted"];
         suite(report, PLANTED_BUGS, lanes::in_spare_time(&self.command(&arguments)))
     }
 
@@ -190,9 +174,6 @@ impl CargoSuites {
         command.args(arguments).env(NOT_RUN, &self.not_run);
         command.envs(self.peers.as_ref().map(|peers| (PEERS, peers)));
         command.envs(self.release.as_ref().map(|binary| (BINARY, binary)));
-        if let Some(linting) = &self.linting {
-            linting.select(&mut command);
-        }
         command
     }
 

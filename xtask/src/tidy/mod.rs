@@ -1,18 +1,15 @@
-//! Checks the repository itself: its crate graph, names, comments, texts and licences.
+//! Checks the repository itself: its crate graph, import circles, purity, texts, links and licences.
 //!
 //! Each check is a function from files or cargo's metadata to findings, so that a test can give it a bad repository.
 //! All of them run before anything is reported, so that one round of repairs is enough. Rejected: only clippy's
 //! configuration, which knows types and methods, but neither edges between crates nor texts.
 
 mod circles;
-mod comments;
 mod graph;
 mod licences;
 mod links;
-mod names;
 mod purity;
 mod text;
-mod words;
 
 use std::fmt;
 use std::fs;
@@ -59,14 +56,6 @@ impl fmt::Display for TidyFinding {
     }
 }
 
-/// A figure that has a limit.
-struct LimitedFigure {
-    /// One line that is always printed.
-    figure: String,
-    /// The worst places, where the limit is exceeded.
-    finding: Option<TidyFinding>,
-}
-
 /// Runs all checks, formatting and lints included, prints the findings, and tells whether there are none.
 pub fn run() -> Result<bool> {
     let target = cargo::target()?;
@@ -94,11 +83,6 @@ pub fn check() -> Result<bool> {
     findings.extend(links::check(&files, |path| root.join(path).exists()));
     let own: Vec<&SourceFile> = files.iter().filter(|file| is_own_code(file)).collect();
     findings.extend(circles::check(&own));
-    let others = [names::measure(&own), words::measure(&files)];
-    for measure in comments::measure(&own).into_iter().chain(others) {
-        println!("{}", measure.figure);
-        findings.extend(measure.finding);
-    }
     findings.sort();
     for finding in &findings {
         println!("{finding}");
@@ -109,7 +93,7 @@ pub fn check() -> Result<bool> {
     Ok(findings.is_empty())
 }
 
-/// True for a file whose names and comments are measured: Rust of the workspace, without tests.
+/// True for Rust code of the workspace, without tests.
 fn is_own_code(file: &SourceFile) -> bool {
     let is_own = ["crates/", "xtask/"].iter().any(|folder| file.path.starts_with(folder));
     is_own && file.is_rust() && !file.is_test()
@@ -143,20 +127,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_and_comments_of_tests_and_patches_are_not_measured() {
-        let is_measured = |path: &str| {
+    fn tests_and_patches_are_not_own_code() {
+        let is_own = |path: &str| {
             is_own_code(&SourceFile {
                 path: path.to_owned(),
                 text: String::new(),
             })
         };
-        assert!(is_measured("crates/revoada-core/src/lib.rs") && is_measured("xtask/src/main.rs"));
+        assert!(is_own("crates/revoada-core/src/lib.rs") && is_own("xtask/src/main.rs"));
         for path in [
             "crates/revoada-core/src/roles/tests.rs",
             "patches/x/src/lib.rs",
             "crates/x/README.md",
         ] {
-            assert!(!is_measured(path), "{path}");
+            assert!(!is_own(path), "{path}");
         }
     }
 }

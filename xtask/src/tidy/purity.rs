@@ -1,7 +1,7 @@
 //! Names that must not occur in a crate.
 //!
 //! The invariants of ARCHITECTURE.md are mostly statements of absence, and this module enforces them. Clippy enforces
-//! some of them by type (crates/revoada-core/clippy.toml); matching names is coarser, but also finds macros and
+//! some of them by type (`clippy.toml` of the pure crates); matching names is coarser, but also finds macros and
 //! `async`.
 
 use super::TidyFinding;
@@ -10,7 +10,7 @@ use crate::source::{self, SourceFile};
 /// Names that are forbidden in a folder.
 struct ForbiddenNamesRule {
     /// The folders that it is about.
-    below: &'static str,
+    below: &'static [&'static str],
     /// A folder or file within them that is exempt.
     but: Option<&'static str>,
     /// Tests and examples are exempt: they read their transcripts from files.
@@ -21,7 +21,7 @@ struct ForbiddenNamesRule {
 
 const RULES: &[ForbiddenNamesRule] = &[
     ForbiddenNamesRule {
-        below: "crates/revoada-core/",
+        below: &["crates/revoada-core/", "crates/revoada-scheduler/"],
         but: None,
         but_tests: true,
         names: &[
@@ -45,10 +45,10 @@ const RULES: &[ForbiddenNamesRule] = &[
             "fastrand",
             "chrono",
         ],
-        why: "core has no tasks, clocks, files, sockets, environment, unordered maps or randomness",
+        why: "core and the scheduler have no tasks, clocks, files, sockets, environment, unordered maps or randomness",
     },
     ForbiddenNamesRule {
-        below: "crates/revoada-attest/",
+        below: &["crates/revoada-attest/"],
         but: None,
         but_tests: true,
         names: &[
@@ -65,14 +65,14 @@ const RULES: &[ForbiddenNamesRule] = &[
         why: "a block is verified by a function of bytes",
     },
     ForbiddenNamesRule {
-        below: "crates/",
+        below: &["crates/"],
         but: Some("crates/revoada-mesh/src/consensus"),
         but_tests: false,
         names: &["openraft::", "openraft_macros::"],
         why: "Raft stays behind one module",
     },
     ForbiddenNamesRule {
-        below: "crates/revoada-store/",
+        below: &["crates/revoada-store/"],
         but: None,
         but_tests: false,
         names: &[
@@ -87,7 +87,7 @@ const RULES: &[ForbiddenNamesRule] = &[
         why: "a store depends on no protocol",
     },
     ForbiddenNamesRule {
-        below: "crates/revoada-faces/",
+        below: &["crates/revoada-faces/"],
         but: None,
         but_tests: true,
         names: &["TcpListener", "UnixListener"],
@@ -121,7 +121,7 @@ pub fn check(files: &[SourceFile]) -> Vec<TidyFinding> {
 impl ForbiddenNamesRule {
     fn covers(&self, file: &SourceFile) -> bool {
         let exempt = self.but.is_some_and(|but| file.path.starts_with(but)) || (self.but_tests && file.is_test());
-        file.path.starts_with(self.below) && !exempt
+        self.below.iter().any(|folder| file.path.starts_with(folder)) && !exempt
     }
 }
 
@@ -140,9 +140,10 @@ mod tests {
     }
 
     #[test]
-    fn core_names_no_clock_and_no_unordered_map() {
+    fn core_and_the_scheduler_name_no_task_and_no_unordered_map() {
         let text = "//! HashMap\nuse std::collections::HashMap;\nlet s = \"tokio\";\nasync fn f() {}\n";
         check_text("crates/revoada-core/src/x.rs", text, &[2, 4]);
+        check_text("crates/revoada-scheduler/src/x.rs", text, &[2, 4]);
         check_text("crates/revoada-core/src/x/tests.rs", text, &[]);
         check_text("crates/revoada-node/src/x.rs", text, &[]);
     }

@@ -152,7 +152,7 @@ impl EtcdComparisonPlan {
 /// reached.
 pub fn run(plan: &EtcdComparisonPlan) -> Result<bool> {
     let target = cargo::target()?;
-    let binary = cargo::measured_binary(&target)?;
+    let binary = cargo::binary(&target, cargo::Profile::Dist)?;
     let EtcdComparisonResults { compared, broken } = compare(plan, &binary, &target.join("xtask"))?;
     if plan.json {
         println!("{}", reported(&compared, &broken));

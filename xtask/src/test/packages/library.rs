@@ -66,7 +66,6 @@ pub fn check(target: &Path, binary: &Path) -> Result<Result<String, String>> {
 fn build(folder: &OutsideFolder, name: &str, dependencies: &str, programs: &[(&str, &str)]) -> Result<()> {
     let package = folder.path.join(name);
     let failed = || format!("cannot write the package {}", package.display());
-    let dependencies = dependencies.replace(env!("CARGO_PKG_REPOSITORY"), &folder.url());
     let manifest = format!("[package]\nname = \"{name}\"\nedition = \"2024\"\n\n[workspace]\n\n{dependencies}\n");
     fs::create_dir_all(package.join("src/bin")).with_context(failed)?;
     fs::write(package.join("Cargo.toml"), manifest).with_context(failed)?;

@@ -1,8 +1,7 @@
 //! Tests of each installation: the .deb on two bare machines, the container image, `cargo install`, and the library
 //! from a program of their own.
 //!
-//! Cargo reads a clone of the last commit, as it would read the published repository. Rejected: to use this checkout by its
-//! path. Cargo then applies its patches of other crates, which no user has.
+//! Cargo reads a clone of the last commit, so that a file that is not committed is missed as a user would miss it.
 
 mod cluster;
 mod image;

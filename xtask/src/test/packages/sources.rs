@@ -1,7 +1,7 @@
-//! The repository as others build it: `cargo install --git`, and the crates as a registry would have them.
+//! The repository as others build it: `cargo install --path`, and the crates as a registry would have them.
 //!
 //! All are built without optimizations into a folder that they share, so that a second run compiles only this
-//! repository's crates again. Cargo would keep those too: it takes the files of one URL or version for unchanged.
+//! repository's crates again. Cargo would keep those too: it takes a packaged crate of one version for unchanged.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -13,15 +13,13 @@ use anyhow::{Context, Result, ensure};
 use crate::cargo;
 use crate::test::passed;
 
-/// The folder of a clone with files.
-const CHECKOUT: &str = "checkout";
-
-/// Installs the program by the URL of a clone, and runs it.
+/// Installs the program from a clone, and runs it.
 pub fn install(target: &Path) -> Result<Result<String, String>> {
     let folder = OutsideFolder::prepare(target)?;
     let root = folder.path.join("installed");
-    let mut command = folder.cargo(&["install", "--debug", "--locked", "--force", "--git", &folder.url()]);
-    let status = command.arg("--root").arg(&root).arg("revoada").status();
+    let mut command = folder.cargo(&["install", "--debug", "--locked", "--force", "--path"]);
+    command.arg(folder.checkout().join("crates/revoada"));
+    let status = command.arg("--root").arg(&root).status();
     if !status.context("cannot start cargo install")?.success() {
         return Ok(Err("cargo install failed".to_owned()));
     }
@@ -36,22 +34,20 @@ pub fn install(target: &Path) -> Result<Result<String, String>> {
 /// Packages all crates of a clone, which makes cargo build each from its package.
 pub fn crates(target: &Path) -> Result<Result<String, String>> {
     let folder = OutsideFolder::prepare(target)?;
-    let checkout = folder.path.join(CHECKOUT);
-    git_clone(&[], &folder.repository(), &checkout)?;
     let mut command = folder.cargo(&["package", "--workspace", "--locked", "--manifest-path"]);
-    let status = command.arg(checkout.join("Cargo.toml")).status();
+    let status = command.arg(folder.checkout().join("Cargo.toml")).status();
     Ok(passed(status.context("cannot start cargo package")?.success()))
 }
 
-fn git_clone(options: &[&str], from: &Path, to: &Path) -> Result<()> {
+fn git_clone(from: &Path, to: &Path) -> Result<()> {
     let mut command = Command::new("git");
-    command.args(["clone", "--quiet"]).args(options).args([from, to]);
+    command.args(["clone", "--quiet"]).args([from, to]);
     let status = command.status().context("cannot start git")?;
     ensure!(status.success(), "git clone exited with {status}");
     Ok(())
 }
 
-/// A folder with a clone, and with a home of cargo that keeps what it fetches from there.
+/// A folder with a clone, and with a home of cargo for the crates that are packaged from it.
 pub struct OutsideFolder {
     pub path: PathBuf,
 }
@@ -62,8 +58,8 @@ impl OutsideFolder {
         let folder = Self {
             path: target.join("outside"),
         };
-        let (home, clone) = (folder.path.join("home"), folder.repository());
-        for old in [&clone, &home, &folder.path.join(CHECKOUT)] {
+        let (home, clone) = (folder.path.join("home"), folder.checkout());
+        for old in [&clone, &home] {
             if old.is_dir() {
                 fs::remove_dir_all(old).with_context(|| format!("cannot delete {}", old.display()))?;
             }
@@ -77,7 +73,7 @@ impl OutsideFolder {
                 symlink(users.join(shared), home.join(shared)).context("cannot share cargo's registry")?;
             }
         }
-        git_clone(&["--bare"], &cargo::root(), &clone)?;
+        git_clone(&cargo::root(), &clone)?;
         let mut clean = folder.cargo(&["clean", "--workspace", "--locked", "--manifest-path"]);
         let status = clean.arg(cargo::root().join("Cargo.toml")).status();
         let status = status.context("cannot start cargo clean")?;
@@ -85,13 +81,9 @@ impl OutsideFolder {
         Ok(folder)
     }
 
-    fn repository(&self) -> PathBuf {
-        self.path.join("revoada.git")
-    }
-
-    /// Returns the URL of the clone.
-    pub fn url(&self) -> String {
-        format!("file://{}", self.repository().display())
+    /// The clone, under the name by which docs/library.md finds it from a package beside it.
+    fn checkout(&self) -> PathBuf {
+        self.path.join("revoada")
     }
 
     /// Returns a cargo command that uses the home and the build of this folder.

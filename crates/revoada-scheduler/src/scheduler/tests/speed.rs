@@ -35,7 +35,7 @@ fn a_full_commit_leaves_the_rest_for_the_next() {
 }
 
 #[test]
-#[ignore = "measures: cargo test --release -p revoada-core ten_thousand_allocations -- --ignored --nocapture"]
+#[ignore = "measures: cargo test --release -p revoada-scheduler ten_thousand_allocations -- --ignored --nocapture"]
 #[allow(
     clippy::disallowed_types,
     reason = "the test measures the scheduler, which does not see this clock"
