@@ -1,5 +1,5 @@
 //! Rules for every file: a limit on its length, no unfinished work, an introduction in each crate, no path of one
-//! machine.
+//! machine, no address that only looks like the project's.
 
 use super::TidyFinding;
 use crate::source::{self, SourceFile};
@@ -20,6 +20,15 @@ const MACHINE: &[(&str, &str)] = &[
     ("/ro", "ot/"),
     ("/wo", "rk/"),
     ("C:", "\\"),
+];
+
+/// Addresses with the project's name that it does not control, in two halves too. Whoever owns one decides what a user
+/// who follows it installs. API groups such as `revoada.dev/v1` are names, which nobody fetches.
+const NOT_OURS: &[(&str, &str)] = &[
+    ("github.com/", "revoada"),
+    ("github.com:", "revoada"),
+    ("ghcr.io/", "revoada"),
+    ("://", "revoada.dev"),
 ];
 
 /// All findings in `files`.
@@ -51,6 +60,16 @@ fn check_one(file: &SourceFile) -> Vec<TidyFinding> {
             .map(|(a, b)| format!("{a}{b}"))
             .filter(|folder| is_rooted(line, folder));
         findings.extend(machine.map(|folder| at(format!("{folder}… is a machine-specific path"))));
+        let lowercase = line.to_lowercase();
+        let foreign = NOT_OURS
+            .iter()
+            .map(|(a, b)| format!("{a}{b}"))
+            .filter(|address| lowercase.contains(address));
+        findings.extend(foreign.map(|address| {
+            at(format!(
+                "{address} is not this project's: name a manual page or the user's own clone"
+            ))
+        }));
     }
     if file.is_rust() {
         findings.extend(check_rust(file));
@@ -125,6 +144,16 @@ mod tests {
         let home = format!("{}{}", "/ho", "me/");
         check_text("a.md", &format!("in `{home}ada/x`"), 1);
         check_text("a.md", &format!("in `some{home}page`"), 0);
+    }
+
+    #[test]
+    fn an_address_that_is_not_ours_is_found_in_any_case() {
+        check_text(
+            "a.service",
+            &format!("https://{}{}/revoada", "GitHub.com/", "Revoada"),
+            1,
+        );
+        check_text("a.md", "apiVersion: revoada.dev/v1; https://github.com/etcd-io/etcd", 0);
     }
 
     #[test]

@@ -410,7 +410,7 @@ impl MachineFolders {
         let yaml = serde_saphyr::to_string(config).map_err(|error| {
             CliError::because(ErrorKind::Invalid, "cannot write the configuration of the node", &error)
         })?;
-        let head = "# The node of this machine: https://github.com/revoada/revoada/blob/main/docs/machines.md\n";
+        let head = "# The node of this machine: see revoada-node(1).\n";
         self.write(&self.config(), &format!("{head}{yaml}"), FileReaders::Everyone)
     }
 

@@ -55,16 +55,25 @@ fn is_installed() -> bool {
         .any(|folder| Path::new(folder).join(UNIT).exists())
 }
 
-/// Copies a unit that is about to be replaced or deleted, unless this version has written it.
+/// Returns true if `unit` is the template with any program. Links to documentation do not count: they differ by version.
+fn is_unchanged(unit: &str) -> bool {
+    let settings = |text: &str| -> String {
+        let lines = text.split_inclusive('\n');
+        lines.filter(|line| !line.starts_with("Documentation=")).collect()
+    };
+    let (template, unit) = (settings(TEMPLATE), settings(unit));
+    let (before, after) = template.split_once(PROGRAM).expect("the template names its program");
+    let program = unit.strip_prefix(before).and_then(|rest| rest.strip_suffix(after));
+    program.is_some_and(|program| !program.contains('\n'))
+}
+
+/// Copies a unit that is about to be replaced or deleted, if somebody has changed it.
 pub(super) fn keep_edits(unit: &Path) -> Result<(), CliError> {
-    let (before, after) = TEMPLATE.split_once(PROGRAM).expect("the template names its program");
     let bytes = match fs::read(unit) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
         read => read.map_err(|error| CliError::unreadable(unit, &error))?,
     };
-    let text = String::from_utf8_lossy(&bytes);
-    let program = text.strip_prefix(before).and_then(|rest| rest.strip_suffix(after));
-    if text.is_empty() || program.is_some_and(|program| !program.contains('\n')) {
+    if bytes.is_empty() || is_unchanged(&String::from_utf8_lossy(&bytes)) {
         return Ok(());
     }
     let copy = unit.with_extension("service.former");
@@ -163,6 +172,14 @@ mod tests {
             line("/srv/a b/50%/$x/revoada"),
             "ExecStart=\"/srv/a b/50%%/$x/revoada\" node --config /etc/revoada/node.yaml"
         );
+    }
+
+    #[test]
+    fn a_unit_with_the_links_of_an_earlier_version_is_unchanged() {
+        let earlier =
+            unit_text(Path::new("/opt/revoada")).replace("man:revoada-node(1)", "https://example.org/revoada");
+        assert!(earlier.contains("example.org") && is_unchanged(&earlier));
+        assert!(!is_unchanged(&earlier.replace("RestartSec=2", "RestartSec=9")));
     }
 
     #[test]
