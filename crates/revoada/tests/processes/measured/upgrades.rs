@@ -1,19 +1,34 @@
-//! Five nodes get another program one after the other, and go back, under load.
+//! Five nodes of a released version get the program under test one after the other, and go back, under load.
 //!
-//! `REVOADA_RELEASED` names the other program. Without it, the nodes restart with the one under test: 0.1.0 leaves
-//! requests unanswered when it stops, which no later version can change.
+//! Every request has to be answered. That leaves out 0.1.0, which drops requests when it stops; the tests of mixed
+//! versions show that it loses no acknowledged write.
+
+use std::path::PathBuf;
 
 use super::writer::SteadyWriter;
 use crate::released::local_cluster::names;
 use crate::released::mixed_cluster::{MixedCluster, UpgradeOrder};
+use crate::released::programs::{V0_1_0, released_programs};
+use crate::support::program;
 
 /// Names the number of times that all nodes are upgraded and go back.
 const TIMES: &str = "REVOADA_UPGRADES";
 
 #[tokio::test]
 async fn five_nodes_are_upgraded_and_go_back_under_load() {
+    let mut programs = released_programs("upgrades of released versions without an unanswered request");
+    programs.retain(|(commit, _)| commit != V0_1_0);
+    if programs.is_empty() {
+        upgrade_and_go_back(program().into()).await;
+    }
+    for (_, released) in programs {
+        upgrade_and_go_back(released).await;
+    }
+}
+
+async fn upgrade_and_go_back(released: PathBuf) {
     let times = std::env::var(TIMES).map_or(1, |times| times.parse().unwrap());
-    let mut mixed = MixedCluster::start_with_any().await;
+    let mut mixed = MixedCluster::start(released).await;
     let all = names(&mixed.cluster.status().await.unwrap(), |_| true);
     let sockets: Vec<_> = all
         .iter()

@@ -1,20 +1,14 @@
 //! A cluster of the released program whose nodes get the program under test, and both programs.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File};
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::fs;
+use std::path::PathBuf;
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 use super::local_cluster::{LocalCluster, names, nodes};
 use crate::support::{PATIENCE, program, until};
-
-/// The variable that names a released program.
-const RELEASED: &str = "REVOADA_RELEASED";
-/// Its path beside a checkout, from the folder that contains both.
-const RELEASED_BESIDE: &str = "shared/released/43ec310/revoada.zst";
 
 /// Which nodes get the new program first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,46 +25,11 @@ pub struct MixedCluster {
     pub upgraded: BTreeSet<String>,
 }
 
-/// The released program, unpacked into `folder` where it is packed; what is missing where there is none.
-fn released_program(folder: &Path) -> Result<PathBuf, String> {
-    if let Some(program) = std::env::var_os(RELEASED) {
-        return Ok(program.into());
-    }
-    let checkout = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    let packed = checkout.join("..").join(RELEASED_BESIDE);
-    let Ok(packed) = File::open(packed) else {
-        return Err(format!("it needs ../{RELEASED_BESIDE}, or {RELEASED}"));
-    };
-    let program = folder.join("revoada-released");
-    let unpacked = Command::new("zstd")
-        .args(["--decompress", "--quiet", "-o"])
-        .arg(&program)
-        .stdin(packed)
-        .status();
-    if !unpacked.is_ok_and(|status| status.success()) {
-        return Err("it needs zstd".to_owned());
-    }
-    let executable = std::os::unix::fs::PermissionsExt::from_mode(0o755);
-    fs::set_permissions(&program, executable).unwrap();
-    Ok(program)
-}
-
 impl MixedCluster {
-    /// Five nodes of the released program; what is missing where there is none.
-    pub async fn start() -> Result<Self, String> {
-        let cluster = LocalCluster::new(program());
-        let released = released_program(&cluster.path(""))?;
-        Ok(Self::of(cluster, released).await)
-    }
-
-    /// Five nodes of the program that `REVOADA_RELEASED` names, or else of the program under test.
-    pub async fn start_with_any() -> Self {
-        let released = std::env::var_os(RELEASED).unwrap_or_else(|| program().into());
-        Self::of(LocalCluster::new(program()), released.into()).await
-    }
-
-    async fn of(mut cluster: LocalCluster, released: PathBuf) -> Self {
-        cluster.program.clone_from(&released);
+    /// Starts five nodes of a released program.
+    pub async fn start(released: PathBuf) -> Self {
+        println!("the released program is {}", released.display());
+        let cluster = LocalCluster::new(&released);
         cluster.run(&["up", "--detach", "--face", "etcd"]).await;
         cluster.fully_redundant().await;
         Self {

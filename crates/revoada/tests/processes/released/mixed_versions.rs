@@ -1,6 +1,7 @@
-//! Released clusters are upgraded node by node, and serve meanwhile.
+//! Clusters of each released version are upgraded node by node, and serve meanwhile.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 
 use revoada::core::FeatureLevel;
 use serde_json::{Value, json};
@@ -9,16 +10,14 @@ use super::etcd_client::EtcdClient;
 use super::etcd_writer::EtcdWriter;
 use super::local_cluster::{LocalCluster, names};
 use super::mixed_cluster::{MixedCluster, UpgradeOrder};
-use crate::support::{Load, PATIENCE, left_out, not_run, program, until};
+use super::programs::released_programs;
+use crate::support::{Load, PATIENCE, program, until};
 
 /// Number of writes that each of the two APIs acknowledges in each mixture of versions.
 const WRITES_PER_STEP: usize = 30;
 
-async fn upgrade_under_load(test: &str, order: UpgradeOrder) {
-    let mut mixed = match MixedCluster::start().await {
-        Ok(mixed) => mixed,
-        Err(missing) => return left_out(test, &missing),
-    };
+async fn upgrade_under_load(released: PathBuf, order: UpgradeOrder) {
+    let mut mixed = MixedCluster::start(released).await;
     let sockets: Vec<_> = names(&mixed.cluster.status().await.unwrap(), |_| true)
         .iter()
         .map(|name| mixed.cluster.folder().join("nodes").join(name).join("control.sock"))
@@ -88,12 +87,16 @@ async fn assert_keys_kept(cluster: &LocalCluster, acknowledged: &BTreeMap<String
 
 #[tokio::test]
 async fn a_released_cluster_is_upgraded_under_load_from_the_leader_on() {
-    upgrade_under_load("an upgrade from the leader on", UpgradeOrder::LeaderFirst).await;
+    for (_, released) in released_programs("an upgrade from the leader on") {
+        upgrade_under_load(released, UpgradeOrder::LeaderFirst).await;
+    }
 }
 
 #[tokio::test]
 async fn a_released_cluster_is_upgraded_under_load_with_the_leader_last() {
-    upgrade_under_load("an upgrade with the leader last", UpgradeOrder::LeaderLast).await;
+    for (_, released) in released_programs("an upgrade with the leader last") {
+        upgrade_under_load(released, UpgradeOrder::LeaderLast).await;
+    }
 }
 
 /// Returns true if the cluster is at this feature level and its upgrade waits for exactly these nodes; `None` stands
@@ -110,19 +113,39 @@ fn is_at_level(status: &Value, level: u64, waits_for: Option<&[&str]>) -> bool {
     cluster["feature_level"] == level && waiting.as_deref() == waits_for
 }
 
+/// Asserts that `node` refuses to finish the upgrade, whichever version the leader runs.
+async fn assert_finish_refused_by(cluster: &LocalCluster, node: &str) {
+    cluster.fully_redundant().await;
+    let endpoint = cluster.folder().join("nodes").join(node).display().to_string();
+    let words = ["--endpoint", &endpoint, "upgrade", "finish", "--yes"];
+    let refused = cluster.output(&words, "").await;
+    assert_eq!(refused.code, Some(6), "{}{}", refused.stdout, refused.stderr);
+}
+
 #[tokio::test]
 async fn an_upgrade_is_finished_by_an_operator_once_every_node_has_the_new_program() {
-    let mut mixed = match MixedCluster::start().await {
-        Ok(mixed) => mixed,
-        Err(missing) => return left_out("the end of an upgrade", &missing),
-    };
-    mixed.cluster.program = program().into();
-    if mixed.cluster.output(&["upgrade", "--help"], "").await.code != Some(0) {
-        return not_run("the end of an upgrade", "it needs a program with feature levels");
+    for (_, released) in released_programs("the end of an upgrade") {
+        upgrade_and_finish(released).await;
     }
+    let new = LocalCluster::new(program());
+    new.run(&["up", "--detach", "--topology", "solo", "--nodes", "1"]).await;
+    let status = new.status().await.unwrap();
+    assert!(
+        is_at_level(&status, FeatureLevel::NEWEST.number().into(), None),
+        "{status}"
+    );
+}
+
+async fn upgrade_and_finish(released: PathBuf) {
+    let mut mixed = MixedCluster::start(released).await;
+    mixed.cluster.program = program().into();
     let resource = "kind: ConfigMap\nmetadata: { name: a }\n";
     let written = mixed.cluster.output(&["apply", "-f", "-"], resource).await;
     assert_eq!(written.code, Some(0), "{}", written.stderr);
+    let before = mixed.cluster.status().await.unwrap();
+    let revision = before["cluster"]["revision"].as_u64().unwrap();
+    // 0.1.0 reports no level.
+    let old_level = before["cluster"]["feature_level"].as_u64().unwrap_or(0);
     // The first node that commands ask is the last one to be upgraded.
     let last = "node-1".to_owned();
     let mut upgraded = Vec::new();
@@ -130,14 +153,15 @@ async fn an_upgrade_is_finished_by_an_operator_once_every_node_has_the_new_progr
         mixed.cluster.fully_redundant().await;
         mixed.stop(&node).await;
         mixed.upgrade(&node).await;
-        // The resource has taken revision 2, and each announcement takes another one.
-        let announced = 3 + upgraded.len() as u64;
+        // Each announcement takes a revision.
+        let announced = revision + 1 + upgraded.len() as u64;
         mixed
             .cluster
             .status_when("the node has announced its level", |status| {
                 status["cluster"]["revision"].as_u64() >= Some(announced)
             })
             .await;
+        assert_finish_refused_by(&mixed.cluster, &node).await;
         upgraded.push(node);
     }
     mixed.cluster.fully_redundant().await;
@@ -150,7 +174,9 @@ async fn an_upgrade_is_finished_by_an_operator_once_every_node_has_the_new_progr
             .cluster
             .status_when("the upgrade waits for the last node", |status| {
                 let is_dead = names(status, |node| node["membership"] == "dead") == [last.as_str()];
-                is_at_level(status, 0, Some(&[&last])) && is_dead == is_down
+                // A released node with feature levels answers itself, and knows of no level above its own.
+                let is_own_answer = old_level > 0 && !is_down && is_at_level(status, old_level, None);
+                (is_own_answer || is_at_level(status, old_level, Some(&[&last]))) && is_dead == is_down
             })
             .await;
         let refused = mixed.cluster.output(&["upgrade", "finish", "-o", "json"], "").await;
@@ -171,7 +197,7 @@ async fn an_upgrade_is_finished_by_an_operator_once_every_node_has_the_new_progr
     mixed
         .cluster
         .status_when("the upgrade waits for an operator", |status| {
-            is_at_level(status, 0, Some(&[]))
+            is_at_level(status, old_level, Some(&[]))
                 && names(status, |node| node["membership"] != "alive") == [absent.as_str()]
         })
         .await;
@@ -186,22 +212,25 @@ async fn an_upgrade_is_finished_by_an_operator_once_every_node_has_the_new_progr
     mixed.cluster.program.clone_from(&mixed.released);
     mixed.cluster.output(&["start", &last], "").await;
     let log = mixed.cluster.folder().join("nodes").join(&last).join("node.log");
+    let refusal = match old_level {
+        0 => "unknown variant `RaiseLevel`".to_owned(),
+        _ => format!("the cluster has feature level {newest}, and this program supports up to {old_level}"),
+    };
     until(
-        "a node that went back names the entry that it cannot read",
+        "a node that went back names what it cannot read",
         PATIENCE,
         async || {
             let log = std::fs::read_to_string(&log).unwrap();
-            let is_named = log.contains("unknown variant `RaiseLevel`");
+            let is_named = log.contains(&refusal);
             is_named.then_some(()).ok_or(log)
         },
     )
     .await;
-    mixed.stop(&last).await;
+    // Later versions exit by themselves.
+    if old_level == 0 {
+        mixed.stop(&last).await;
+    }
+    mixed.stopped(&last).await;
     mixed.upgrade(&last).await;
     mixed.cluster.fully_redundant().await;
-
-    let new = LocalCluster::new(program());
-    new.run(&["up", "--detach", "--topology", "solo", "--nodes", "1"]).await;
-    let status = new.status().await.unwrap();
-    assert!(is_at_level(&status, newest, None), "{status}");
 }

@@ -20,3 +20,4 @@ pub mod local_cluster;
 pub mod mixed_cluster;
 mod mixed_versions;
 mod opening;
+pub mod programs;
