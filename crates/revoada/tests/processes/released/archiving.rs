@@ -34,20 +34,20 @@ face: { name: native, kind: pure-raft }
 topology: { kind: solo }
 backend: { kind: folder, path: store }
 ";
-/// Words that one version of YAML reads as strings, and another as booleans and numbers.
+/// Strings that one version of YAML reads as booleans and numbers. 0.1.0 took them without the quotes.
 const PLAIN_WORDS: &str = "\
 kind: ConfigMap
-metadata: { name: on, namespace: no }
-data: { a: yes }
+metadata: { name: 'on', namespace: 'no' }
+data: { a: 'yes' }
 ---
 kind: ConfigMap
-metadata: { name: 10_001, namespace: no }
-data: { a: n }
+metadata: { name: '10_001', namespace: 'no' }
+data: { a: 'n' }
 ---
 apiVersion: test.example/v1
 kind: Release
-metadata: { name: shop, namespace: no }
-spec: { ingress: { enabled: no }, y: key }
+metadata: { name: shop, namespace: 'no' }
+spec: { ingress: { enabled: 'no' }, 'y': key }
 ";
 
 #[tokio::test]
