@@ -29,7 +29,7 @@ mod http;
 pub mod login;
 pub mod message;
 pub mod nomad;
-pub mod nomad_json;
+pub mod nomad_answers;
 mod path;
 #[cfg(test)]
 mod pinned;

@@ -1,7 +1,7 @@
 //! Calls of Nomad's API, which the native listeners of a cluster that runs jobs serve under a prefix.
 //!
-//! Bodies stay untyped JSON, since they are Nomad's and a caller needs few of their fields. Refusals become the errors of
-//! every other call. Rejected: Nomad's own listener, for which a command would need a second address and a token.
+//! The answers have [types](crate::nomad_answers), and refusals become the errors of every other call. Nomad's own listener
+//! is not used: a command would need a second address and a token for it.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -14,6 +14,7 @@ use hyper::{Method, StatusCode};
 use hyper_util::rt::TokioIo;
 use revoada_core::error::ErrorKind;
 use revoada_net::http_client::SentBody;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::error::ClientError;
@@ -84,9 +85,9 @@ impl NomadRequest {
 
 /// An answer of Nomad's API.
 #[derive(Debug, Clone)]
-pub struct NomadReply {
-    /// Its JSON; null for an empty body.
-    pub body: Value,
+pub struct NomadReply<T> {
+    /// Its JSON; the default for null or an empty body.
+    pub body: T,
     /// Its `X-Nomad-Index`, from which a blocking query continues.
     pub index: u64,
 }
@@ -100,7 +101,7 @@ pub struct NomadFrames {
 
 impl NomadFrames {
     /// Receives the next object; none after the last. Cancel safe.
-    pub async fn next(&mut self) -> Result<Option<Value>, ClientError> {
+    pub async fn next<T: DeserializeOwned>(&mut self) -> Result<Option<T>, ClientError> {
         loop {
             let mut values = serde_json::Deserializer::from_slice(&self.buffer).into_iter();
             match values.next() {
@@ -125,11 +126,6 @@ impl NomadFrames {
     }
 }
 
-/// Returns the bytes of a field of a frame; none if it is absent.
-pub fn frame_bytes(field: &Value) -> Vec<u8> {
-    BASE64.decode(field.as_str().unwrap_or_default()).unwrap_or_default()
-}
-
 /// Returns the field of a frame with these bytes.
 pub fn frame_field(bytes: &[u8]) -> Value {
     BASE64.encode(bytes).into()
@@ -147,7 +143,10 @@ impl Client {
     }
 
     /// Calls Nomad's API.
-    pub async fn nomad(&self, request: &NomadRequest) -> Result<NomadReply, ClientError> {
+    pub async fn nomad<T: DeserializeOwned + Default>(
+        &self,
+        request: &NomadRequest,
+    ) -> Result<NomadReply<T>, ClientError> {
         let (mutation, timeout) = (request.mutation, self.options().answer_timeout);
         let answered = self.send(self.outgoing(request)).await?;
         let BufferedAnswer { status, headers, bytes } = self.whole(answered, mutation, timeout).await?;
@@ -159,9 +158,9 @@ impl Client {
             .and_then(|index| index.to_str().ok()?.parse().ok());
         Ok(NomadReply {
             body: if bytes.is_empty() {
-                Value::Null
+                T::default()
             } else {
-                self.parse(&bytes, mutation)?
+                self.parse::<Option<T>>(&bytes, mutation)?.unwrap_or_default()
             },
             index: index.unwrap_or_default(),
         })
@@ -232,6 +231,7 @@ mod tests {
     use tokio::net::UnixStream;
 
     use super::*;
+    use crate::nomad_answers::LogFrame;
 
     #[test]
     fn a_refusal_has_the_kind_of_its_header_and_one_cause_for_each_problem() {
@@ -273,7 +273,10 @@ mod tests {
             buffer: Vec::new(),
         };
         assert_eq!(frames.next().await.unwrap(), Some(json!({})));
-        assert_eq!(frame_bytes(&frames.next().await.unwrap().unwrap()["Data"]), b"hi");
-        assert_eq!(frames.next().await.unwrap_err().kind(), ErrorKind::Unavailable);
+        assert_eq!(frames.next::<LogFrame>().await.unwrap().unwrap().data, b"hi");
+        assert_eq!(
+            frames.next::<LogFrame>().await.unwrap_err().kind(),
+            ErrorKind::Unavailable
+        );
     }
 }

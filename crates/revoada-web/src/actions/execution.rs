@@ -6,7 +6,7 @@
 use axum::http::Method;
 use axum::response::{IntoResponse as _, Redirect, Response};
 use revoada_client::departure::departure_path;
-use revoada_client::nomad_json::{items, text};
+use revoada_client::nomad_answers::Allocation;
 use revoada_client::versions::UndoneChange;
 use revoada_client::{Failure, PathBuilder};
 use revoada_core::error::ErrorKind;
@@ -15,7 +15,6 @@ use revoada_core::text::counted;
 use revoada_store::admin::departure::{Departure, DepartureProgress};
 use revoada_store::admin::kubernetes::KUBERNETES_NODES_PATH;
 use revoada_store::admin::{GrantedRoleRequest, RoleRequest};
-use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use super::PageAction;
@@ -149,15 +148,14 @@ async fn allow_pods(calls: &PageCalls, node: &str) -> Result<(), Failure> {
 }
 
 async fn restart_job(calls: &PageCalls, job: &JobAddress) -> Result<String, Failure> {
-    let all: Value = calls.read(&job.path(&["allocations"]).build()).await?;
-    let runs = |one: &&Value| one["ClientStatus"] == "running" && one["DesiredStatus"] == "run";
-    let running: Vec<&Value> = items(&all).iter().filter(runs).collect();
+    let mut running: Vec<Allocation> = calls.read(&job.path(&["allocations"]).build()).await?;
+    running.retain(|one| one.is_running() && one.is_desired());
     if running.is_empty() {
         let message = format!("nothing was restarted: no allocation of {} is running", job.name);
         return Err(Failure::new(ErrorKind::NotFound, message));
     }
     for (done, one) in running.iter().enumerate() {
-        if let Err(mut failure) = restart_allocation(calls, job, text(&one["ID"])).await {
+        if let Err(mut failure) = restart_allocation(calls, job, &one.id).await {
             failure
                 .causes
                 .push(format!("{done} of {} allocations were restarted", running.len()));

@@ -6,9 +6,8 @@ use std::cmp::Reverse;
 
 use askama::Template;
 use revoada_client::Failure;
-use revoada_client::nomad_json::{fields, items, number, placement_failures, text, unplaced_groups};
+use revoada_client::nomad_answers::{Allocation, Deployment, Evaluation, Job, JobSummary};
 use revoada_core::text::counted;
-use serde_json::Value;
 
 use super::jobs::{job_badge, read_nomad, state_badge};
 use super::problems::{PageProblem, ProblemList};
@@ -52,33 +51,32 @@ struct JobPage {
 pub async fn show(visit: &PageVisit) -> Result<PageView, Failure> {
     let address = JobAddress::of(&visit.request.query);
     // On its own, so that a refusal is one line of the audit log.
-    let job = read_nomad(visit, address.path(&[])).await?;
+    let job: Job = read_nomad(visit, address.path(&[])).await?;
     let (summary, deployment, evaluations, all) = tokio::try_join!(
-        read_nomad(visit, address.path(&["summary"])),
-        read_nomad(visit, address.path(&["deployment"])),
-        read_nomad(visit, address.path(&["evaluations"])),
-        read_nomad(visit, address.path(&["allocations"])),
+        read_nomad::<JobSummary>(visit, address.path(&["summary"])),
+        read_nomad::<Option<Deployment>>(visit, address.path(&["deployment"])),
+        read_nomad::<Vec<Evaluation>>(visit, address.path(&["evaluations"])),
+        read_nomad::<Vec<Allocation>>(visit, address.path(&["allocations"])),
     )?;
-    let mut stubs: Vec<&Value> = items(&all).iter().collect();
-    stubs.sort_by_key(|stub| {
-        let has_ended = !matches!(text(&stub["ClientStatus"]), "pending" | "running");
-        let name = text(&stub["Name"]);
+    let mut stubs: Vec<&Allocation> = all.iter().collect();
+    stubs.sort_by_key(|&stub| {
         (
-            has_ended.then(|| Reverse(number(&stub["CreateIndex"]))),
-            name.len(),
-            name.to_owned(),
+            stub.has_ended().then_some(Reverse(stub.create_index)),
+            stub.name.len(),
+            &stub.name,
         )
     });
-    let actions = match job["Stop"] == true {
-        true => Vec::new(),
-        false => vec![
+    let actions = if job.stop {
+        Vec::new()
+    } else {
+        vec![
             PageAction::RestartJob(address.clone()),
             PageAction::StopJob(address.clone()),
-        ],
+        ]
     };
     let page = JobPage {
-        state: job_badge(&job),
-        facts: facts(&job, &summary, &deployment),
+        state: job_badge(&job.status, job.stop),
+        facts: facts(&job, &summary, deployment),
         problems: ProblemList::of(problems(&summary, &evaluations)),
         pager: ListPager::keep(&mut stubs, &visit.request.query, "/ui/job"),
         allocations: stubs
@@ -95,23 +93,27 @@ pub async fn show(visit: &PageVisit) -> Result<PageView, Failure> {
     )
 }
 
-fn facts(job: &Value, summary: &Value, deployment: &Value) -> Vec<(String, String)> {
+fn facts(job: &Job, summary: &JobSummary, deployment: Option<Deployment>) -> Vec<(String, String)> {
     let known = [
-        ("Namespace", text(&job["Namespace"]).to_owned()),
-        ("Type", text(&job["Type"]).to_owned()),
-        ("Version", number(&job["Version"]).to_string()),
-        ("Deployment", text(&deployment["StatusDescription"]).to_owned()),
+        ("Namespace", job.namespace.clone()),
+        ("Type", job.kind.clone()),
+        ("Version", job.version.to_string()),
+        ("Deployment", deployment.unwrap_or_default().status_description),
     ];
     let known = known.into_iter().filter(|(_, value)| !value.is_empty());
-    let groups = items(&job["TaskGroups"]).iter().map(|group| {
-        let name = text(&group["Name"]);
-        let counts = ["Running", "Starting", "Queued", "Failed", "Lost", "Complete"]
-            .map(|state| (state, number(&summary["Summary"][name][state])));
-        let counts = counts.iter().filter(|(state, count)| *count > 0 || *state == "Running");
-        let counts: Vec<String> = counts
-            .map(|(state, count)| format!("{count} {}", state.to_lowercase()))
-            .collect();
-        (format!("Group {name}"), counts.join(", "))
+    let groups = job.task_groups.iter().map(|group| {
+        let counts = summary.group(&group.name);
+        let counts = [
+            ("running", counts.running),
+            ("starting", counts.starting),
+            ("queued", counts.queued),
+            ("failed", counts.failed),
+            ("lost", counts.lost),
+            ("complete", counts.complete),
+        ];
+        let counts = counts.iter().filter(|(state, count)| *count > 0 || *state == "running");
+        let counts: Vec<String> = counts.map(|(state, count)| format!("{count} {state}")).collect();
+        (format!("Group {}", group.name), counts.join(", "))
     });
     known
         .map(|(name, value)| (name.to_owned(), value))
@@ -120,27 +122,27 @@ fn facts(job: &Value, summary: &Value, deployment: &Value) -> Vec<(String, Strin
 }
 
 /// Returns the reasons why groups wait, or have no node.
-fn problems(summary: &Value, evaluations: &Value) -> Vec<PageProblem> {
-    let waiting = fields(&summary["Waiting"]);
-    let waiting = waiting.map(|(group, why)| PageProblem::new(&format!("The group {group} is waiting"), text(why)));
-    let unplaced = unplaced_groups(evaluations, summary).map(|(group, metrics)| {
-        let reasons = placement_failures(metrics);
+fn problems(summary: &JobSummary, evaluations: &[Evaluation]) -> Vec<PageProblem> {
+    let waiting = summary.waiting.iter();
+    let waiting = waiting.map(|(group, why)| PageProblem::new(&format!("The group {group} is waiting"), why));
+    let unplaced = summary.unplaced(evaluations).into_iter().map(|(group, metrics)| {
+        let reasons = metrics.reasons();
         PageProblem::new(&format!("The group {group} cannot be placed"), &reasons.join("; "))
     });
     waiting.chain(unplaced).collect()
 }
 
-fn allocation(visit: &PageVisit, job: &JobAddress, stub: &Value) -> AllocationRow {
-    let [id, name, node] = ["ID", "Name", "NodeName"].map(|field| text(&stub[field]));
-    let state = match text(&stub["ClientStatus"]) {
-        "running" if stub["DesiredStatus"] != "run" => "stopping",
-        "running" if stub["DeploymentStatus"]["Healthy"] == false => "unhealthy",
+fn allocation(visit: &PageVisit, job: &JobAddress, stub: &Allocation) -> AllocationRow {
+    let (id, name, node) = (&*stub.id, &*stub.name, &*stub.node_name);
+    let state = match &*stub.client_status {
+        "running" if !stub.is_desired() => "stopping",
+        "running" if stub.healthy() == Some(false) => "unhealthy",
         state => state,
     };
-    let tasks = fields(&stub["TaskStates"]).map(|(task, seen)| {
-        let restarts = number(&seen["Restarts"]);
-        let event = items(&seen["Events"]).last().filter(|_| seen["State"] != "running");
-        let event = event.map(|event| cut(text(&event["DisplayMessage"]), SENTENCE_CHARS_MAX));
+    let tasks = stub.task_states.iter().map(|(task, seen)| {
+        let restarts = seen.restarts;
+        let event = seen.events.last().filter(|_| !seen.is_running());
+        let event = event.map(|event| cut(&event.display_message, SENTENCE_CHARS_MAX));
         let remarks: Vec<String> = (restarts > 0)
             .then(|| counted(restarts, "restart", "restarts"))
             .into_iter()
@@ -159,7 +161,7 @@ fn allocation(visit: &PageVisit, job: &JobAddress, stub: &Value) -> AllocationRo
         node: node.to_owned(),
         node_href: link("/ui/node", &[("name", node)]),
         state: state_badge(state),
-        created: PageTime::at(number(&stub["CreateTime"]) / 1_000_000, visit.now_ms),
+        created: PageTime::at(stub.create_time / 1_000_000, visit.now_ms),
         tasks: tasks.collect(),
         restart: restart.filter(|action| matches!(state, "running" | "unhealthy") && action.obstacle(visit).is_none()),
     }

@@ -1,13 +1,12 @@
 //! The list of jobs, and what all views of jobs share.
 //!
-//! Answers stay untyped JSON, as in the commands: they are Nomad's, and a view needs few of their fields. Rejected: the
-//! scheduler's own records, to which Nomad's API applies the permissions.
+//! They read Nomad's API and not the scheduler's own records, because that API applies the permissions.
 
 use askama::Template;
-use revoada_client::nomad_json::{fields, items, number, text};
+use revoada_client::nomad_answers::JobStub;
 use revoada_client::{Failure, PathBuilder};
 use revoada_core::declaration::FaceKind;
-use serde_json::Value;
+use serde::de::DeserializeOwned;
 
 use crate::calls::{nomad_path, parse};
 use crate::parts::{CommandChip, ListPager, PageTone, StateBadge};
@@ -19,7 +18,10 @@ pub fn runs_jobs(visit: &PageVisit) -> bool {
 }
 
 /// Reads from Nomad's API; without a quorum, from this node's copy of the jobs.
-pub async fn read_nomad(visit: &PageVisit, path: PathBuilder) -> Result<Value, Failure> {
+pub async fn read_nomad<T: DeserializeOwned + Send + 'static>(
+    visit: &PageVisit,
+    path: PathBuilder,
+) -> Result<T, Failure> {
     parse(visit.read_or_stale(path).await?.into_body()).await
 }
 
@@ -34,12 +36,8 @@ pub fn state_badge(state: &str) -> StateBadge {
     tone.badge(state)
 }
 
-pub fn job_badge(job: &Value) -> StateBadge {
-    state_badge(if job["Stop"] == true {
-        "stopped"
-    } else {
-        text(&job["Status"])
-    })
+pub fn job_badge(status: &str, is_stopped: bool) -> StateBadge {
+    state_badge(if is_stopped { "stopped" } else { status })
 }
 
 struct JobRow {
@@ -72,38 +70,33 @@ pub async fn show(visit: &PageVisit) -> Result<PageView, Failure> {
         page.switch_on = Some(CommandChip::new("revoada up --api nomad"));
         return PageView::of("Jobs", "", ViewUpdates::Nodes, &page);
     }
-    let all = read_nomad(visit, nomad_path(&["jobs"], "*")).await?;
+    let all: Vec<JobStub> = read_nomad(visit, nomad_path(&["jobs"], "*")).await?;
     let wanted = page.filter.trim().to_lowercase();
-    let matches = |stub: &&Value| {
-        let words = ["ID", "Namespace", "Type", "Status"].map(|field| text(&stub[field]));
-        let badge = (stub["Stop"] == true).then_some("stopped");
+    let matches = |stub: &&JobStub| {
+        let words = [&*stub.id, &stub.namespace, &stub.kind, &stub.status];
+        let badge = stub.stop.then_some("stopped");
         words
             .into_iter()
             .chain(badge)
             .any(|word| word.to_lowercase().contains(&wanted))
     };
-    let mut stubs: Vec<&Value> = items(&all).iter().filter(matches).collect();
+    let mut stubs: Vec<&JobStub> = all.iter().filter(matches).collect();
     page.pager = ListPager::keep(&mut stubs, &visit.request.query, "/ui/jobs");
     page.jobs = stubs.into_iter().map(row).collect();
     PageView::of("Jobs", "revoada job list -A", ViewUpdates::Data, &page)
 }
 
-fn row(stub: &Value) -> JobRow {
-    let total = |field: &str| -> u64 {
-        fields(&stub["JobSummary"]["Summary"])
-            .map(|(_, group)| number(&group[field]))
-            .sum()
-    };
+fn row(stub: &JobStub) -> JobRow {
     let job = JobAddress {
-        name: text(&stub["ID"]).to_owned(),
-        namespace: text(&stub["Namespace"]).to_owned(),
+        name: stub.id.clone(),
+        namespace: stub.namespace.clone(),
     };
     JobRow {
         href: job.link("/ui/job", &[]),
         job,
-        kind: text(&stub["Type"]).to_owned(),
-        state: job_badge(stub),
-        running: total("Running"),
-        waiting: total("Queued") + total("Starting"),
+        kind: stub.kind.clone(),
+        state: job_badge(&stub.status, stub.stop),
+        running: stub.job_summary.total(|group| group.running),
+        waiting: stub.job_summary.total(|group| group.queued + group.starting),
     }
 }

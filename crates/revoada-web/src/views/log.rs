@@ -5,10 +5,8 @@
 
 use askama::Template;
 use revoada_client::Failure;
-use revoada_client::nomad::frame_bytes;
-use revoada_client::nomad_json::{number, text};
+use revoada_client::nomad_answers::LogFrame;
 use revoada_core::error::ErrorKind;
-use serde_json::Value;
 
 use crate::calls::nomad_path;
 use crate::limits::{LOG_BYTES_MAX, LOG_LINES_MAX};
@@ -76,12 +74,11 @@ pub async fn show(visit: &PageVisit) -> Result<PageView, Failure> {
 fn lines(frames: &[u8]) -> Vec<TaskLogLine> {
     let (mut lines, mut total) = (Vec::<TaskLogLine>::new(), 0);
     for frame in serde_json::Deserializer::from_slice(frames)
-        .into_iter::<Value>()
+        .into_iter::<LogFrame>()
         .map_while(Result::ok)
     {
-        let bytes = frame_bytes(&frame["Data"]);
-        let file = text(&frame["File"]).rsplit('.').next().unwrap_or_default();
-        let mut offset = number(&frame["Offset"]).saturating_sub(bytes.len() as u64);
+        let (file, bytes) = (frame.file_number(), frame.data);
+        let mut offset = frame.offset.saturating_sub(bytes.len() as u64);
         total += bytes.len();
         for part in bytes.split_inclusive(|byte| *byte == b'\n') {
             match lines.last_mut().filter(|line| !line.bytes.ends_with(b"\n")) {

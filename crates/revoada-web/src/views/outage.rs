@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use askama::Template;
 use askama::filters::HtmlSafe;
 use revoada_client::Failure;
-use revoada_client::nomad_json::{items, text};
+use revoada_client::nomad_answers::Allocation;
 use revoada_core::NodeId;
 use revoada_core::access::{AccessRequest, AccessVerb, cluster_resource};
 use revoada_core::error::ErrorKind;
@@ -214,9 +214,9 @@ async fn allocations(visit: &PageVisit, dying: &BTreeSet<&str>, keeps_quorum: bo
     }
     let path = nomad_path(&["allocations"], "*").parameter("task_states", Some(false));
     let path = path.parameter("filter", Some(r#"ClientStatus == "running""#));
-    let all = read_nomad(visit, path).await.ok()?;
-    let lost = items(&all).iter().filter(|one| dying.contains(text(&one["NodeName"])));
-    let jobs: BTreeSet<&str> = lost.clone().map(|one| text(&one["JobID"])).collect();
+    let all: Vec<Allocation> = read_nomad(visit, path).await.ok()?;
+    let lost = all.iter().filter(|one| dying.contains(one.node_name.as_str()));
+    let jobs: BTreeSet<&str> = lost.clone().map(|one| one.job_id.as_str()).collect();
     if jobs.is_empty() {
         return Some("No allocation runs there.".to_owned());
     }

@@ -5,7 +5,6 @@
 
 use askama::Template;
 use revoada_client::message::{ListedKind, ListedKinds, ListedResources};
-use revoada_client::nomad_json::{fields, text};
 use revoada_client::versions::ChangedBy;
 use revoada_client::{Failure, PathBuilder};
 use revoada_core::resource::ResourceRef;
@@ -133,9 +132,17 @@ impl ResourcesPage<'_> {
     }
 }
 
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
 fn row(visit: &PageVisit, item: &Value, changed: Option<&ChangedBy>) -> Option<ResourceRow> {
     let reference = ResourceRef::of(item).ok()?;
-    let labels = fields(&item["metadata"]["labels"]).take(SUMMARY_ITEMS_MAX);
+    let labels = item["metadata"]["labels"]
+        .as_object()
+        .into_iter()
+        .flatten()
+        .take(SUMMARY_ITEMS_MAX);
     Some(ResourceRow {
         href: resource_link("/ui/resource", &reference, &[]),
         reference,

@@ -13,7 +13,6 @@ use std::time::Duration;
 
 use clap::Args;
 use revoada::client::message::{AppliedResource, ApplyDocuments, Document, GetResource, Target};
-use revoada::client::nomad_json;
 use revoada_bridges::systemd::document as systemd;
 use revoada_core::error::ErrorKind;
 use revoada_core::resource::{Resource, ResourceFormat};
@@ -179,7 +178,7 @@ struct ApplyProgress<'a> {
     before: Option<u64>,
     results: Vec<AppliedResource>,
     /// The further fields of the results that are jobs, by position.
-    job_details: BTreeMap<usize, Value>,
+    job_details: BTreeMap<usize, serde_json::Map<String, Value>>,
 }
 
 impl ApplyProgress<'_> {
@@ -356,7 +355,7 @@ impl ApplyProgress<'_> {
                 false => format!(" {} at revision {}", one.action.name(), one.revision),
             };
             match self.job_details.get(&position) {
-                Some(details) => nomad_json::fields(details).for_each(|(key, value)| result[key] = value.clone()),
+                Some(details) => details.iter().for_each(|(key, value)| result[key] = value.clone()),
                 None if work.is_idle(one) => {
                     result["runs"] = false.into();
                     line += ": stored, nothing here runs it";

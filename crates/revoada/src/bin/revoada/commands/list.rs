@@ -2,7 +2,6 @@
 
 use clap::Args;
 use revoada::client::message::{ListResources, ListedResources};
-use revoada::client::nomad_json;
 use revoada::client::versions::ChangedBy;
 use revoada_core::error::ErrorKind;
 use revoada_core::resource::{LabelSelector, ResourceFormat, render_contents};
@@ -139,7 +138,7 @@ async fn add_jobs(
     listed: &mut ListedResources,
 ) -> Result<bool, CliError> {
     let stubs = documents::stubs(context, namespaces).await?.body;
-    if nomad_json::items(&stubs).is_empty() {
+    if stubs.is_empty() {
         return Ok(false);
     }
     match context.out.format(OutputFormat::Table) {

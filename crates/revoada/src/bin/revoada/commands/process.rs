@@ -10,6 +10,7 @@ use revoada::node::config::JobsConfig;
 use revoada_core::error::ErrorKind;
 use revoada_scheduler::WorkId;
 use rustix::process::Signal;
+use serde::de::IgnoredAny;
 use serde_json::json;
 use tokio::time::Instant;
 
@@ -93,7 +94,7 @@ async fn report_dead(context: &CommandContext, node: &NodeEntry) {
     let request = NomadRequest::put(&["node", &id, "dead"], &json!({})).repeatable();
     let reported = async {
         loop {
-            match job::api::call(context, &request).await {
+            match job::api::call::<IgnoredAny>(context, &request).await {
                 Err(error) if matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::OutcomeUnknown) => {}
                 answer => return answer,
             }

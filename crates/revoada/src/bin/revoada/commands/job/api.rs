@@ -1,12 +1,12 @@
-//! Calls of Nomad's API, and the fields of its answers.
+//! Calls of Nomad's API.
 
 use clap::Args;
 use revoada::client::nomad::{NomadReply, NomadRequest};
-use revoada::client::nomad_json::{items, number, text};
+use revoada::client::nomad_answers::{Allocation, Job, NodeStub, Whole};
 use revoada_core::error::ErrorKind;
 use revoada_core::text::shell_word;
 use revoada_scheduler::DEFAULT_NAMESPACE;
-use serde_json::Value;
+use serde::de::DeserializeOwned;
 
 use super::runners::WorkRunners;
 use crate::connect::CommandContext;
@@ -42,23 +42,36 @@ impl NamedJob {
     }
 
     /// Sends a request in its namespace, and returns the body of the answer.
-    pub async fn call(&self, context: &CommandContext, request: NomadRequest) -> Result<Value, CliError> {
+    pub async fn call<T: DeserializeOwned + Default>(
+        &self,
+        context: &CommandContext,
+        request: NomadRequest,
+    ) -> Result<T, CliError> {
         Ok(call(context, &self.scoped(request)).await?.body)
     }
 
     /// Reads the job; none if it does not exist.
-    pub async fn find(&self, context: &CommandContext) -> Result<Option<Value>, CliError> {
+    pub async fn find(&self, context: &CommandContext) -> Result<Option<Whole<Job>>, CliError> {
         if_found(self.call(context, NomadRequest::get(&["job", &self.name])).await)
     }
 
     /// Reads the job.
-    pub async fn read(&self, context: &CommandContext) -> Result<Value, CliError> {
+    pub async fn read(&self, context: &CommandContext) -> Result<Whole<Job>, CliError> {
         self.find(context).await?.ok_or_else(|| self.missing())
     }
 
     /// Reads a route below the job, such as `summary`.
-    pub async fn part(&self, context: &CommandContext, part: &str) -> Result<Value, CliError> {
+    pub async fn part<T: DeserializeOwned + Default>(
+        &self,
+        context: &CommandContext,
+        part: &str,
+    ) -> Result<T, CliError> {
         self.call(context, NomadRequest::get(&["job", &self.name, part])).await
+    }
+
+    /// Lists its allocations, also those that have ended.
+    pub async fn allocations(&self, context: &CommandContext) -> Result<Vec<Allocation>, CliError> {
+        self.part(context, "allocations").await
     }
 
     /// Returns the error if it does not exist.
@@ -77,12 +90,20 @@ impl NamedJob {
 }
 
 /// Sends a request to some node.
-pub async fn call(context: &CommandContext, request: &NomadRequest) -> Result<NomadReply, CliError> {
+pub async fn call<T: DeserializeOwned + Default>(
+    context: &CommandContext,
+    request: &NomadRequest,
+) -> Result<NomadReply<T>, CliError> {
     Box::pin(context.call(async |client| client.nomad(request).await)).await
 }
 
+/// Lists the scheduler's nodes.
+pub async fn nodes(context: &CommandContext) -> Result<Vec<NodeStub>, CliError> {
+    Ok(call(context, &NomadRequest::get(&["nodes"])).await?.body)
+}
+
 /// Turns "not found" into none.
-pub fn if_found(answer: Result<Value, CliError>) -> Result<Option<Value>, CliError> {
+pub fn if_found<T>(answer: Result<T, CliError>) -> Result<Option<T>, CliError> {
     match answer {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         answer => answer.map(Some),
@@ -105,44 +126,31 @@ pub async fn require(context: &CommandContext) -> Result<(), CliError> {
 }
 
 /// Returns the first digits of an id.
-pub fn short_id(id: &Value) -> &str {
-    text(id).get(..8).unwrap_or_default()
-}
-
-/// Returns `GROUP[INDEX]` of an allocation.
-pub fn instance(allocation: &Value) -> String {
-    let index = text(&allocation["Name"])
-        .rsplit_once('[')
-        .map_or("0]", |(_, index)| index);
-    format!("{}[{index}", text(&allocation["TaskGroup"]))
-}
-
-/// Returns true if an allocation never runs again.
-pub fn has_ended(allocation: &Value) -> bool {
-    !matches!(text(&allocation["ClientStatus"]), "pending" | "running")
+pub fn short_id(id: &str) -> &str {
+    id.get(..8).unwrap_or_default()
 }
 
 /// Returns the allocations that stand for a job now, sorted: those that should run, and the last one of each instance that has
 /// no such allocation, if it failed or if nothing should run.
-pub fn current(allocations: &Value) -> Vec<&Value> {
-    let mut all: Vec<&Value> = items(allocations).iter().collect();
-    all.sort_by_key(|one| std::cmp::Reverse(number(&one["CreateIndex"])));
-    let is_wanted = |one: &Value| one["DesiredStatus"] == "run" && text(&one["NextAllocation"]).is_empty();
-    let mut chosen: Vec<&Value> = all.iter().copied().filter(|one| is_wanted(one)).collect();
+pub fn current(allocations: &[Allocation]) -> Vec<&Allocation> {
+    let mut all: Vec<&Allocation> = allocations.iter().collect();
+    all.sort_by_key(|one| std::cmp::Reverse(one.create_index));
+    let is_wanted = |one: &&Allocation| one.is_desired() && one.next_allocation.is_empty();
+    let mut chosen: Vec<&Allocation> = all.iter().copied().filter(is_wanted).collect();
     let is_stopped = chosen.is_empty();
-    let mut names: std::collections::BTreeSet<&str> = chosen.iter().map(|one| text(&one["Name"])).collect();
+    let mut names: std::collections::BTreeSet<&str> = chosen.iter().map(|one| one.name.as_str()).collect();
     for one in all {
-        if names.insert(text(&one["Name"])) && (is_stopped || one["ClientStatus"] == "failed") {
+        if names.insert(&one.name) && (is_stopped || one.has_failed()) {
             chosen.push(one);
         }
     }
-    chosen.sort_by_key(|one| (text(&one["TaskGroup"]), text(&one["Name"]).len(), text(&one["Name"])));
+    chosen.sort_by_key(|&one| (&one.task_group, one.name.len(), &one.name));
     chosen
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
 
@@ -150,10 +158,8 @@ mod tests {
     fn a_job_is_its_wanted_allocations_or_else_its_last_ones() {
         let one = |id: u64, index: u32, desired: &str| json!({"CreateIndex": id, "Name": format!("a.b[{index}]"), "DesiredStatus": desired, "ClientStatus": "complete"});
         let ids = |all: Value| {
-            current(&all)
-                .iter()
-                .map(|one| number(&one["CreateIndex"]))
-                .collect::<Vec<_>>()
+            let all: Vec<Allocation> = serde_json::from_value(all).unwrap();
+            current(&all).iter().map(|one| one.create_index).collect::<Vec<_>>()
         };
         let running = [
             one(1, 2, "stop"),

@@ -3,7 +3,7 @@
 //! A job is shown as the document that the backend `nomad-http` has for it, so `apply` accepts what `get` prints.
 
 use revoada::client::nomad::{NomadReply, NomadRequest};
-use revoada::client::nomad_json::{fields, items, number, text};
+use revoada::client::nomad_answers::{Job, JobStub, JobSubmission, JobSummary, Whole};
 use revoada_core::resource::{KindSelector, ResourceFormat};
 use serde_json::{Value, json};
 
@@ -25,40 +25,54 @@ pub async fn is_meant(context: &CommandContext, typed: &KindSelector) -> Result<
 }
 
 /// Returns the document of a job.
-fn document(job: &Value) -> Value {
-    json!({"kind": KIND, "metadata": {"name": job["ID"], "namespace": job["Namespace"]}, "spec": job})
+fn document(job: &Whole<Job>) -> Value {
+    json!({"kind": KIND, "metadata": {"name": job.id, "namespace": job.namespace}, "spec": job.json()})
 }
 
 /// Prints a job, for `get`.
-pub async fn print(context: &CommandContext, named: &NamedJob, job: &Value) -> Result<(), CliError> {
+pub async fn print(context: &CommandContext, named: &NamedJob, job: &Whole<Job>) -> Result<(), CliError> {
     let out = &context.out;
     let format = out.format(OutputFormat::Yaml);
     match (format, format.document()) {
         (_, Some(ResourceFormat::Json)) => out.json(&document(job)),
         (_, Some(format)) => out.bytes(&output::document(&document(job), format)?),
         (OutputFormat::Job, _) => out.text(&job_file(context, named, job).await?),
-        (OutputFormat::Name, _) => out.text(&names(&json!([job]))),
+        (OutputFormat::Name, _) => out.text(&names(&[stub_of(job, JobSummary::default())])),
         (OutputFormat::Table, _) => {
-            let mut stub = job.clone();
-            stub["JobSummary"] = named.part(context, "summary").await?;
-            out.text(&table(&json!([stub])).render(out.device()))
+            let stub = stub_of(job, named.part(context, "summary").await?);
+            out.text(&table(&[stub]).render(out.device()))
         }
         _ => Err(out.unsupported(format)),
     }
 }
 
+fn stub_of(job: &Job, job_summary: JobSummary) -> JobStub {
+    JobStub {
+        id: job.id.clone(),
+        namespace: job.namespace.clone(),
+        kind: job.kind.clone(),
+        status: job.status.clone(),
+        stop: job.stop,
+        job_summary,
+        ..JobStub::default()
+    }
+}
+
 /// Returns the file that a job was submitted as, or else its JSON.
-async fn job_file(context: &CommandContext, named: &NamedJob, job: &Value) -> Result<String, CliError> {
-    let request = NomadRequest::get(&["job", &named.name, "submission"]).with("version", &job["Version"].to_string());
-    let submission = if_found(named.call(context, request).await)?.unwrap_or_default();
-    Ok(match text(&submission["Source"]) {
-        "" => format!("{:#}\n", json!({"Job": job})),
+async fn job_file(context: &CommandContext, named: &NamedJob, job: &Whole<Job>) -> Result<String, CliError> {
+    let request = NomadRequest::get(&["job", &named.name, "submission"]).with("version", &job.version.to_string());
+    let submission: JobSubmission = if_found(named.call(context, request).await)?.unwrap_or_default();
+    Ok(match &*submission.source {
+        "" => format!("{:#}\n", json!({"Job": job.json()})),
         source => source.to_owned(),
     })
 }
 
 /// Lists the stubs of jobs.
-pub async fn stubs(context: &CommandContext, namespaces: &NamespaceFilterArguments) -> Result<NomadReply, CliError> {
+pub async fn stubs(
+    context: &CommandContext,
+    namespaces: &NamespaceFilterArguments,
+) -> Result<NomadReply<Vec<JobStub>>, CliError> {
     let namespace = match namespaces.all_namespaces {
         true => "*".to_owned(),
         false => NamedJob::new("", namespaces.namespace.as_deref()).namespace,
@@ -67,77 +81,52 @@ pub async fn stubs(context: &CommandContext, namespaces: &NamespaceFilterArgumen
 }
 
 /// Reads the documents of the listed jobs.
-pub async fn documents(context: &CommandContext, stubs: &Value) -> Result<Vec<Value>, CliError> {
+pub async fn documents(context: &CommandContext, stubs: &[JobStub]) -> Result<Vec<Value>, CliError> {
     let mut documents = Vec::new();
-    for stub in items(stubs) {
-        let named = NamedJob::new(text(&stub["ID"]), stub["Namespace"].as_str());
+    for stub in stubs {
+        let named = NamedJob::new(&stub.id, Some(&stub.namespace));
         documents.extend(named.find(context).await?.as_ref().map(document));
     }
     Ok(documents)
 }
 
-/// Returns the status of a job or a stub.
-pub fn status_of(job: &Value) -> String {
-    let stopped = if job["Stop"] == true { " (stopped)" } else { "" };
-    format!("{}{stopped}", text(&job["Status"]))
+/// Returns the status of a job, and whether a user has stopped it.
+pub fn status_text(status: &str, is_stopped: bool) -> String {
+    let stopped = if is_stopped { " (stopped)" } else { "" };
+    format!("{status}{stopped}")
 }
 
-/// The explanation for a job that [`has_launches`].
+/// The explanation for a job that [has launches](Job::has_launches).
 pub const LAUNCHES: &str = "\
 this job runs no tasks itself: each launch is a job of its own, with its own
 status and logs; `revoada job list` shows their names";
 
-/// Returns true for a periodic or parameterized job, as opposed to one of its launches.
-pub fn has_launches(job: &Value) -> bool {
-    (job["Periodic"].is_object() || job["ParameterizedJob"].is_object()) && text(&job["ParentID"]).is_empty()
-}
-
-/// Returns a count of a stub's summary, over all groups.
-pub fn total(stub: &Value, field: &str) -> u64 {
-    fields(&stub["JobSummary"]["Summary"])
-        .map(|(_, group)| number(&group[field]))
-        .sum()
-}
-
 /// Returns `Job/NAME` for each stub, on a line.
-pub fn names(stubs: &Value) -> String {
-    items(stubs)
+pub fn names(stubs: &[JobStub]) -> String {
+    stubs
         .iter()
-        .map(|stub| format!("{KIND}/{}\n", printable(text(&stub["ID"]))))
+        .map(|stub| format!("{KIND}/{}\n", printable(&stub.id)))
         .collect()
 }
 
 /// Returns the table of jobs.
-pub fn table(stubs: &Value) -> TextTable {
+pub fn table(stubs: &[JobStub]) -> TextTable {
     let mut table = TextTable::new(&["NAMESPACE", "NAME", "TYPE", "STATUS", "RUNNING"]);
-    for stub in items(stubs) {
-        let sum = |field: &str| total(stub, field);
-        let (running, waiting) = (sum("Running"), sum("Queued") + sum("Starting"));
-        let kind = match (stub["Periodic"] == true, stub["ParameterizedJob"] == true) {
+    for stub in stubs {
+        let running = stub.job_summary.total(|group| group.running);
+        let waiting = stub.job_summary.total(|group| group.queued + group.starting);
+        let kind = match (stub.periodic, stub.parameterized_job) {
             (true, _) => "periodic",
             (_, true) => "parameterized",
-            _ => text(&stub["Type"]),
+            _ => &stub.kind,
         };
         table.row([
-            text(&stub["Namespace"]).into(),
-            text(&stub["ID"]).into(),
+            stub.namespace.as_str().into(),
+            stub.id.as_str().into(),
             kind.into(),
-            status_of(stub).into(),
+            status_text(&stub.status, stub.stop).into(),
             format!("{running}/{}", running + waiting).into(),
         ]);
     }
     table
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_periodic_job_has_launches_and_a_launch_has_none() {
-        let job = |periodic: Value, parent: &str| serde_json::json!({"Periodic": periodic, "ParentID": parent});
-        let cron = || serde_json::json!({"Spec": "@daily"});
-        let jobs = [job(cron(), ""), job(cron(), "report"), job(Value::Null, "")];
-        assert_eq!(jobs.each_ref().map(has_launches), [true, false, false]);
-    }
 }

@@ -3,15 +3,14 @@
 use std::time::Duration;
 
 use revoada::client::nomad::NomadRequest;
-use revoada::client::nomad_json::{items, text};
+use revoada::client::nomad_answers::Allocation;
 use revoada_core::error::ErrorKind;
 use revoada_core::roles::NodeState;
 use revoada_core::text::{counted, shell_word};
 use revoada_store::admin::QuorumState;
-use serde_json::Value;
 use tokio::time::Instant;
 
-use super::api::{self, has_ended, instance};
+use super::api;
 use super::runners::WorkRunners;
 use crate::connect::CommandContext;
 use crate::failure::CliError;
@@ -39,21 +38,17 @@ impl DrainProgress {
         if !WorkRunners::of(context).await?.has_jobs() {
             return Ok(progress);
         }
-        let nodes = api::call(context, &NomadRequest::get(&["nodes"])).await?.body;
+        let nodes = api::nodes(context).await?;
         // A node that is down reports the end of no allocation.
-        for one in items(&nodes)
-            .iter()
-            .filter(|one| one["Name"] == node && one["Status"] != "down")
-        {
-            let request = NomadRequest::get(&["node", text(&one["ID"]), "allocations"]);
-            let allocations = api::call(context, &request).await?.body;
-            let running = items(&allocations).iter().filter(|allocation| !has_ended(allocation));
-            let names = running.map(|allocation| format!("{}.{}", text(&allocation["JobID"]), instance(allocation)));
+        for one in nodes.iter().filter(|one| one.name == node && one.status != "down") {
+            let request = NomadRequest::get(&["node", &one.id, "allocations"]);
+            let mut running: Vec<Allocation> = api::call(context, &request).await?.body;
+            running.retain(|allocation| !allocation.has_ended());
+            let names = running.iter().map(|one| format!("{}.{}", one.job_id, one.instance()));
             progress.left.extend(names);
-            progress.is_pending |= one["SchedulingEligibility"] == "eligible";
+            progress.is_pending |= one.scheduling_eligibility == "eligible";
             // At its deadline a drain ends, while the tasks that it has stopped may still be shutting down.
-            let is_stopping = |allocation: &Value| !has_ended(allocation) && allocation["DesiredStatus"] != "run";
-            progress.is_running |= one["Drain"] == true || items(&allocations).iter().any(is_stopping);
+            progress.is_running |= one.drain || !running.iter().all(Allocation::is_desired);
         }
         Ok(progress)
     }

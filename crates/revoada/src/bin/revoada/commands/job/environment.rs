@@ -4,8 +4,6 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use revoada::client::nomad::NomadRequest;
-use revoada::client::nomad_json::items;
 use revoada::node::config::{JobsConfig, NodeConfig};
 use revoada_core::error::ErrorKind;
 use revoada_core::text::shell_word;
@@ -106,14 +104,10 @@ pub struct WithNomadEnvironment<'a, T> {
 
 /// Waits until the nodes with these names take work. The cluster runs without them, so a late one only causes a warning.
 pub async fn wait_for_agents(context: &CommandContext, mut names: Vec<&str>) {
-    let (request, deadline) = (NomadRequest::get(&["nodes"]), Instant::now() + READY_LIMIT);
-    while let Ok(answer) = tokio::time::timeout_at(deadline, api::call(context, &request)).await {
-        let nodes = answer.map(|answer| answer.body).unwrap_or_default();
-        names.retain(|name| {
-            !items(&nodes)
-                .iter()
-                .any(|node| node["Name"] == *name && node["Status"] == "ready")
-        });
+    let deadline = Instant::now() + READY_LIMIT;
+    while let Ok(answer) = tokio::time::timeout_at(deadline, api::nodes(context)).await {
+        let nodes = answer.unwrap_or_default();
+        names.retain(|name| !nodes.iter().any(|node| node.name == *name && node.status == "ready"));
         if names.is_empty() {
             return;
         }

@@ -3,8 +3,8 @@
 use std::io::{self, Write as _};
 
 use futures::{SinkExt as _, StreamExt as _};
-use revoada::client::nomad::{NomadRequest, frame_bytes, frame_field};
-use revoada::client::nomad_json::text;
+use revoada::client::nomad::{NomadRequest, frame_field};
+use revoada::client::nomad_answers::{Allocation, ExecFrame};
 use revoada_core::error::ErrorKind;
 use revoada_net::random::random_bytes;
 use serde_json::{Value, json};
@@ -18,9 +18,9 @@ use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 
 pub async fn run(context: &CommandContext, chosen: &ChosenTasks<'_>, arguments: &ExecArguments) -> CommandOutcome {
-    let all = chosen.named.part(context, "allocations").await?;
+    let all = chosen.named.allocations(context).await?;
     let (allocation, task) = running_task(chosen, &all)?;
-    let request = NomadRequest::get(&["client", "allocation", text(&allocation["ID"]), "exec"])
+    let request = NomadRequest::get(&["client", "allocation", &allocation.id, "exec"])
         .with("task", task)
         .with("tty", "false")
         .with("command", &json!(arguments.command).to_string());
@@ -63,36 +63,33 @@ pub async fn run(context: &CommandContext, chosen: &ChosenTasks<'_>, arguments: 
 
 /// Prints the output in a message, and returns the exit of the command once that has ended.
 fn handle(context: &CommandContext, message: Message) -> Result<Option<CommandExit>, CliError> {
-    let frame: Value = match message {
+    let frame: ExecFrame = match message {
         Message::Close(Some(close)) if !close.reason.is_empty() => {
             let message = format!("the command cannot run: {}", close.reason);
             return Err(CliError::new(ErrorKind::Unavailable, message));
         }
         message => serde_json::from_slice(&message.into_data()).unwrap_or_default(),
     };
-    context.out.bytes(&frame_bytes(&frame["stdout"]["data"]))?;
+    context.out.bytes(&frame.stdout.data)?;
     // A closed stderr is not an error.
-    drop(io::stderr().lock().write_all(&frame_bytes(&frame["stderr"]["data"])));
-    let code = u8::try_from(frame["result"]["exit_code"].as_i64().unwrap_or_default()).unwrap_or(1);
-    Ok((frame["exited"] == true).then_some(CommandExit::Code(code)))
+    drop(io::stderr().lock().write_all(&frame.stderr.data));
+    Ok(frame
+        .exit_code()
+        .map(|code| CommandExit::Code(u8::try_from(code).unwrap_or(1))))
 }
 
 /// Returns the only chosen task that runs, in the first allocation that runs it.
-fn running_task<'v>(chosen: &ChosenTasks<'_>, all: &'v Value) -> Result<(&'v Value, &'v str), CliError> {
-    let mut running: Vec<(&Value, &str)> = Vec::new();
-    for allocation in chosen
-        .allocations(all)
-        .into_iter()
-        .filter(|one| one["ClientStatus"] == "running")
-    {
+fn running_task<'v>(chosen: &ChosenTasks<'_>, all: &'v [Allocation]) -> Result<(&'v Allocation, &'v str), CliError> {
+    let mut running: Vec<(&Allocation, &str)> = Vec::new();
+    for allocation in chosen.allocations(all).into_iter().filter(|one| one.is_running()) {
         for (task, _) in chosen
             .tasks_in(allocation)
             .into_iter()
-            .filter(|(_, state)| state["State"] == "running")
+            .filter(|(_, state)| state.is_running())
         {
             if !running
                 .iter()
-                .any(|(other, name)| other["TaskGroup"] == allocation["TaskGroup"] && name == task)
+                .any(|(other, name)| other.task_group == allocation.task_group && name == task)
             {
                 running.push((allocation, task));
             }
@@ -110,7 +107,7 @@ fn running_task<'v>(chosen: &ChosenTasks<'_>, all: &'v Value) -> Result<(&'v Val
         ))),
         _ => {
             let mut error = CliError::invalid("the job runs several tasks; select one with:");
-            let choice = |(one, task): &(&Value, &str)| selecting_flags(text(&one["TaskGroup"]), task);
+            let choice = |(one, task): &(&Allocation, &str)| selecting_flags(&one.task_group, task);
             error.failure.causes = running.iter().map(choice).collect();
             Err(error)
         }

@@ -4,11 +4,10 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use revoada::client::nomad_json::text;
 use revoada_core::resource::{Resource, hcl_blocks};
 use revoada_jobspec::compose::{ComposeFolder, ComposeInput, compose_job_name, translate_compose};
 use revoada_jobspec::{InvalidJob, JobFileVariables, JobTarget, admit_job, parse_job_file};
-use revoada_scheduler::StringMap;
+use revoada_scheduler::{META_GROUP_NAMES, StringMap};
 use serde_json::{Value, json};
 
 use super::api::{self, KIND, NamedJob};
@@ -68,7 +67,7 @@ pub struct PreparedJob {
 impl PreparedJob {
     /// Validates a job, so that no document is sent before a bad one. `namespace` counts if the job names none.
     fn new(mut job: Value, namespace: Option<&str>, what: &str) -> Result<Self, CliError> {
-        let own = |field: &str| Some(text(&job[field]).to_owned()).filter(|own| !own.is_empty());
+        let own = |field: &str| job[field].as_str().filter(|own| !own.is_empty()).map(str::to_owned);
         let (name, region, own_namespace) = (own("ID").or_else(|| own("Name")), own("Region"), own("Namespace"));
         let named = NamedJob::new(&name.unwrap_or_default(), own_namespace.as_deref().or(namespace));
         job["Namespace"] = named.namespace.as_str().into();
@@ -85,6 +84,11 @@ impl PreparedJob {
             secrets: BTreeMap::new(),
             warnings: Vec::new(),
         })
+    }
+
+    /// Returns true if it comes from a Compose file.
+    pub fn is_compose(&self) -> bool {
+        self.job["Meta"][META_GROUP_NAMES] == "true"
     }
 }
 
@@ -188,7 +192,7 @@ fn job_of(resource: &Resource) -> Result<(Value, Value), CliError> {
     let spec = &resource.content["spec"];
     let Some(source) = spec.as_str() else {
         let mut job = spec.get("Job").filter(|job| job.is_object()).unwrap_or(spec).clone();
-        if text(&job["ID"]).is_empty() {
+        if job["ID"].as_str().is_none_or(str::is_empty) {
             job["ID"] = resource.reference.name.as_str().into();
         }
         return Ok((job, Value::Null));

@@ -1,8 +1,6 @@
 //! Turns the frames of a task's log into lines.
 
-use revoada::client::nomad::frame_bytes;
-use revoada::client::nomad_json::{items, number, text};
-use serde_json::Value;
+use revoada::client::nomad_answers::{AllocationFile, LogFrame};
 
 use crate::output::printable;
 
@@ -20,16 +18,12 @@ pub struct TaskLogPosition {
 
 impl TaskLogPosition {
     /// Moves behind a frame, whose `Offset` is that of its end, and returns its bytes that were not read before.
-    pub fn advance(&mut self, frame: &Value) -> Vec<u8> {
-        let mut bytes = frame_bytes(&frame["Data"]);
-        let file = text(&frame["File"])
-            .rsplit('.')
-            .next()
-            .and_then(|file| file.parse().ok());
+    pub fn advance(&mut self, frame: LogFrame) -> Vec<u8> {
         let end = Self {
-            file: file.unwrap_or_default(),
-            offset: number(&frame["Offset"]),
+            file: frame.file_number(),
+            offset: frame.offset,
         };
+        let mut bytes = frame.data;
         if bytes.is_empty() || end <= *self {
             return Vec::new();
         }
@@ -42,14 +36,15 @@ impl TaskLogPosition {
     }
 
     /// Returns its offset from the start of the oldest of the listed files whose names have `prefix`; 0 if its own is gone.
-    pub fn offset_among(self, files: &Value, prefix: &str) -> u64 {
+    pub fn offset_among(self, files: &[AllocationFile], prefix: &str) -> u64 {
         let mut offset = 0;
-        for file in items(files) {
-            match text(&file["Name"])
+        for file in files {
+            match file
+                .name
                 .strip_prefix(prefix)
                 .and_then(|number| number.parse::<u64>().ok())
             {
-                Some(older) if older < self.file => offset += number(&file["Size"]),
+                Some(older) if older < self.file => offset += file.size,
                 Some(own) if own == self.file => offset += self.offset,
                 _ => {}
             }
@@ -112,9 +107,6 @@ pub fn for_terminal(line: &[u8]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use revoada::client::nomad::frame_field;
-    use serde_json::json;
-
     use super::*;
 
     #[test]
@@ -130,18 +122,26 @@ mod tests {
             ("c\n", 0, 5),
         ] {
             let file = format!("alloc/logs/web.stdout.{file}");
-            let frame = json!({"Data": frame_field(data.as_bytes()), "File": file, "Offset": offset});
-            read.extend(lines.push(&position.advance(&frame)));
+            let frame = LogFrame {
+                data: data.into(),
+                file,
+                offset,
+            };
+            read.extend(lines.push(&position.advance(frame)));
         }
         read.extend(lines.take_rest());
         assert_eq!(read.join(&b' '), b"a bc d e");
-        let files =
-            json!([{"Name": "web.stdout.0", "Size": 5}, {"Name": "web.stderr.0", "Size": 9}, {"Name": "web.stdout.1"}]);
+        let file = |name: &str, size| AllocationFile {
+            name: name.to_owned(),
+            size,
+        };
+        let files = [
+            file("web.stdout.0", 5),
+            file("web.stderr.0", 9),
+            file("web.stdout.1", 0),
+        ];
         assert_eq!(position.offset_among(&files, "web.stdout."), 8);
-        assert_eq!(
-            position.offset_among(&json!([{"Name": "web.stdout.2", "Size": 7}]), "web.stdout."),
-            0
-        );
+        assert_eq!(position.offset_among(&[file("web.stdout.2", 7)], "web.stdout."), 0);
     }
 
     #[test]

@@ -12,7 +12,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use revoada::client::nomad::{NomadFrames, NomadReply, NomadRequest};
-use revoada::client::nomad_json::{items, number, text};
+use revoada::client::nomad_answers::{Allocation, JobGroup, LogFrame};
 use revoada_core::error::ErrorKind;
 use revoada_net::backoff::Backoff;
 use serde_json::{Value, json};
@@ -38,6 +38,8 @@ const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_s
 const TAIL_BYTES_PER_LINE: usize = 4 << 10;
 const TAIL_BYTES: (usize, usize) = (256 << 10, 64 << 20);
 
+type AllocationList = NomadReply<Vec<Allocation>>;
+
 /// The parts of the command that all readers share.
 struct LogSession<'a> {
     context: &'a CommandContext,
@@ -54,14 +56,14 @@ pub async fn run(context: &CommandContext, chosen: &ChosenTasks<'_>, arguments: 
             "job logs have no timestamps, so --timestamps does not work",
         ));
     }
-    if documents::has_launches(&chosen.job) {
+    if chosen.job.has_launches() {
         note(documents::LAUNCHES);
         return Ok(CommandExit::Done);
     }
     let request = chosen
         .named
         .scoped(NomadRequest::get(&["job", &chosen.named.name, "allocations"]));
-    let first = api::call(context, &request).await?;
+    let first: AllocationList = api::call(context, &request).await?;
     if let Some(prefix) = &arguments.of.alloc
         && chosen.allocations(&first.body).is_empty()
     {
@@ -69,10 +71,10 @@ pub async fn run(context: &CommandContext, chosen: &ChosenTasks<'_>, arguments: 
         let hint = format!("`revoada job status {}` lists them", chosen.named.as_arguments());
         return Err(CliError::new(ErrorKind::NotFound, message).hint(hint));
     }
-    let copies = |group: &Value| match text(&chosen.job["Type"]) {
+    let copies = |group: &JobGroup| match &*chosen.job.kind {
         _ if chosen.is_one_allocation() => 1,
         "system" | "sysbatch" => 2,
-        _ => number(&group["Count"]),
+        _ => group.count,
     };
     let session = LogSession {
         context,
@@ -89,12 +91,11 @@ pub async fn run(context: &CommandContext, chosen: &ChosenTasks<'_>, arguments: 
 
 impl LogSession<'_> {
     /// Returns a reader for each stream of the chosen tasks that have started in these allocations.
-    fn readers(&self, allocations: &[&Value]) -> Vec<LogReader<'_>> {
+    fn readers(&self, allocations: &[&Allocation]) -> Vec<LogReader<'_>> {
         let mut readers = Vec::new();
-        for allocation in allocations.iter().filter(|one| one["ClientStatus"] != "lost") {
+        for allocation in allocations.iter().filter(|one| !one.is_lost()) {
             for (task, state) in self.chosen.tasks_in(allocation) {
-                // Go writes the year 1 for "never".
-                if !matches!(text(&state["StartedAt"]).get(..4), None | Some("0001")) {
+                if state.has_started() {
                     readers.extend(["stdout", "stderr"].map(|stream| LogReader::new(self, allocation, task, stream)));
                 }
             }
@@ -102,13 +103,13 @@ impl LogSession<'_> {
         readers
     }
 
-    async fn print(&self, all: &Value, tail: Option<usize>) -> CommandOutcome {
+    async fn print(&self, all: &[Allocation], tail: Option<usize>) -> CommandOutcome {
         let allocations = self.chosen.allocations(all);
         let readers = self.readers(&allocations);
         let lost = allocations
             .iter()
-            .filter(|one| one["ClientStatus"] == "lost" && !self.chosen.tasks_in(one).is_empty());
-        let lost_nodes: BTreeSet<&str> = lost.map(|one| text(&one["NodeName"])).collect();
+            .filter(|one| one.is_lost() && !self.chosen.tasks_in(one).is_empty());
+        let lost_nodes: BTreeSet<&str> = lost.map(|one| one.node_name.as_str()).collect();
         for node in &lost_nodes {
             let warning = format!("the logs on {node} are missing, because that node was down");
             self.context.out.warn(&printable(&warning));
@@ -132,15 +133,15 @@ impl LogSession<'_> {
     }
 
     /// Prints until the job is dead and all its logs are read.
-    async fn follow(&self, request: &NomadRequest, first: NomadReply, mut tail: Option<usize>) -> CommandOutcome {
+    async fn follow(&self, request: &NomadRequest, first: AllocationList, mut tail: Option<usize>) -> CommandOutcome {
         let (mut started, mut readers) = (BTreeSet::new(), FuturesUnordered::new());
         let (since, mut answer) = (first.index, first);
         loop {
-            let all = items(&answer.body);
-            let live = all.iter().filter(|one| !api::has_ended(one));
-            self.live.replace(live.map(|one| text(&one["ID"]).to_owned()).collect());
+            let all = &answer.body;
+            let live = all.iter().filter(|one| !one.has_ended());
+            self.live.replace(live.map(|one| one.id.clone()).collect());
             let mut wanted = self.chosen.allocations(&answer.body);
-            let is_new = |one: &&Value| number(&one["CreateIndex"]) > since && !self.chosen.is_one_allocation();
+            let is_new = |one: &&Allocation| one.create_index > since && !self.chosen.is_one_allocation();
             wanted.extend(all.iter().filter(is_new));
             for reader in self.readers(&wanted) {
                 if started.insert((reader.allocation.clone(), reader.task.clone(), reader.stream)) {
@@ -171,7 +172,7 @@ impl LogSession<'_> {
     }
 
     /// Waits for the allocations after `index`; none if the job has ended. It outlasts the loss of a leader.
-    async fn next_change(&self, request: &NomadRequest, index: u64) -> Result<Option<NomadReply>, CliError> {
+    async fn next_change(&self, request: &NomadRequest, index: u64) -> Result<Option<AllocationList>, CliError> {
         let request = request
             .clone()
             .with("index", &index.max(1).to_string())
@@ -186,7 +187,7 @@ impl LogSession<'_> {
                         .named
                         .find(self.context)
                         .await?
-                        .is_none_or(|job| job["Status"] == "dead")
+                        .is_none_or(|job| job.status == "dead")
                 {
                     return Ok(None);
                 }
@@ -215,9 +216,9 @@ struct LogReader<'a> {
 }
 
 impl<'a> LogReader<'a> {
-    fn new(session: &'a LogSession<'a>, allocation: &Value, task: &str, stream: &'static str) -> Self {
-        let [id, group, node] = ["ID", "TaskGroup", "NodeName"].map(|field| text(&allocation[field]));
-        let instance = api::instance(allocation);
+    fn new(session: &'a LogSession<'a>, allocation: &Allocation, task: &str, stream: &'static str) -> Self {
+        let (id, group, node) = (&allocation.id, &allocation.task_group, &allocation.node_name);
+        let instance = allocation.instance();
         let prefix = match (session.has_prefixes, task == group) {
             (false, _) => String::new(),
             (true, true) => format!("{instance} {node} | "),
@@ -225,7 +226,7 @@ impl<'a> LogReader<'a> {
         };
         Self {
             session,
-            allocation: id.to_owned(),
+            allocation: id.clone(),
             task: task.to_owned(),
             stream,
             prefix: printable(&prefix),
@@ -251,7 +252,7 @@ impl<'a> LogReader<'a> {
         .await
     }
 
-    async fn next(frames: &mut NomadFrames) -> Result<Option<Value>, CliError> {
+    async fn next(frames: &mut NomadFrames) -> Result<Option<LogFrame>, CliError> {
         let frame = tokio::time::timeout(SILENCE_LIMIT, frames.next()).await;
         Ok(frame.map_err(|_| CliError::new(ErrorKind::Unavailable, "the node with the log is not responding"))??)
     }
@@ -282,7 +283,7 @@ impl<'a> LogReader<'a> {
         let mut frames = self.open("end", window as u64, false).await?;
         let (mut position, mut bytes) = (TaskLogPosition::default(), Vec::new());
         while let Some(frame) = Self::next(&mut frames).await? {
-            bytes.extend(position.advance(&frame));
+            bytes.extend(position.advance(frame));
         }
         self.position = position;
         let lines = self.lines.push(&bytes);
@@ -301,7 +302,7 @@ impl<'a> LogReader<'a> {
             return self.position.offset;
         }
         let request = NomadRequest::get(&["client", "fs", "ls", &self.allocation]).with("path", "alloc/logs");
-        let files = self.session.chosen.named.call(self.session.context, request).await;
+        let files: Result<Vec<_>, _> = self.session.chosen.named.call(self.session.context, request).await;
         let prefix = format!("{}.{}.", self.task, self.stream);
         self.position.offset_among(&files.unwrap_or_default(), &prefix)
     }
@@ -310,7 +311,7 @@ impl<'a> LogReader<'a> {
     async fn print_rest(&mut self, follow: bool) -> Result<(), CliError> {
         let mut frames = self.open("start", self.offset().await, follow).await?;
         while let Some(frame) = Self::next(&mut frames).await? {
-            let bytes = self.position.advance(&frame);
+            let bytes = self.position.advance(frame);
             let lines = self.lines.push(&bytes);
             self.write(&lines)?;
             if follow && !self.is_live() {

@@ -21,9 +21,10 @@ pub mod work;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use revoada::client::nomad::NomadRequest;
-use revoada::client::nomad_json::{items, number, text};
+use revoada::client::nomad_answers::{Job, JobChange, JobStub, NodeStub, ReleasedData};
 use revoada_core::error::ErrorKind;
 use revoada_core::text::counted;
+use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
 use super::target::NamespaceFilterArguments;
@@ -168,12 +169,13 @@ pub async fn run(context: &CommandContext, mut arguments: JobArguments) -> Comma
 
 async fn list(context: &CommandContext, namespaces: &NamespaceFilterArguments) -> CommandOutcome {
     let stubs = documents::stubs(context, namespaces).await?;
-    let all = items(&stubs.body);
-    let item = |stub: &Value| {
-        let sum = |field: &str| documents::total(stub, field);
+    let all = &stubs.body;
+    let item = |stub: &JobStub| {
+        let summary = &stub.job_summary;
         json!({
-            "name": stub["ID"], "namespace": stub["Namespace"], "type": stub["Type"], "status": stub["Status"],
-            "stopped": stub["Stop"], "running": sum("Running"), "starting": sum("Starting"), "queued": sum("Queued"),
+            "name": stub.id, "namespace": stub.namespace, "type": stub.kind, "status": stub.status, "stopped": stub.stop,
+            "running": summary.total(|group| group.running), "starting": summary.total(|group| group.starting),
+            "queued": summary.total(|group| group.queued),
         })
     };
     match context.out.format(OutputFormat::Table) {
@@ -204,21 +206,19 @@ async fn stop(context: &CommandContext, job: &NamedJob, purge: bool, yes: bool) 
     context
         .confirm_target(&format!("the job {:?} will be {action}", job.name), yes)
         .await?;
-    let revision = match purge {
-        true => submit::purge(context, job, None, false)
-            .await?
-            .ok_or_else(|| job.missing())?,
-        false => number(&job.call(context, NomadRequest::delete(&["job", &job.name])).await?["JobModifyIndex"]),
+    let revision = if purge {
+        let purged = submit::purge(context, job, None, false).await?;
+        purged.ok_or_else(|| job.missing())?
+    } else {
+        let stopped: JobChange = job.call(context, NomadRequest::delete(&["job", &job.name])).await?;
+        stopped.job_modify_index
     };
     print_result(context, job, json!({"action": action, "revision": revision}), action)
 }
 
 /// Returns the name of a group of a job: the given one, or its only one.
-fn group_of<'a>(job: &'a Value, given: Option<&str>) -> Result<&'a str, CliError> {
-    let names: Vec<&str> = items(&job["TaskGroups"])
-        .iter()
-        .map(|group| text(&group["Name"]))
-        .collect();
+fn group_of<'a>(job: &'a Job, given: Option<&str>) -> Result<&'a str, CliError> {
+    let names: Vec<&str> = job.task_groups.iter().map(|group| group.name.as_str()).collect();
     let message = match (given, &names[..]) {
         (None, [only]) => return Ok(only),
         (None, _) => "the job has several groups: name one before the count".to_owned(),
@@ -247,20 +247,20 @@ async fn scale(context: &CommandContext, job: &NamedJob, words: &[String]) -> Co
         .call(context, NomadRequest::put(&["job", &job.name, "scale"], &body))
         .await;
     // The message is Nomad's.
-    let answer = answer.map_err(|error| match error.failure.message.contains("active deployment") {
+    let answer: JobChange = answer.map_err(|error| match error.failure.message.contains("active deployment") {
         true => error.hint(format!(
             "try again when `revoada job status {}` shows that the deployment has ended",
             job.as_arguments()
         )),
         false => error,
     })?;
-    if whole["Stop"] == true && !context.out.is_json() {
+    if whole.stop && !context.out.is_json() {
         note(format!("warning: the job stays stopped; {STARTS_AGAIN}"));
     }
     let failed = submit::unplaced(context, job, &answer).await;
     submit::warn_of_unplaced(job, &failed);
     let fields = json!({
-        "action": "scaled", "group": group, "count": count, "revision": answer["JobModifyIndex"],
+        "action": "scaled", "group": group, "count": count, "revision": answer.job_modify_index,
         "unplaced": placement::reasons_by_group(&failed),
     });
     print_result(context, job, fields, &format!("the group {group} is scaled to {count}"))
@@ -269,16 +269,16 @@ async fn scale(context: &CommandContext, job: &NamedJob, words: &[String]) -> Co
 async fn restart(context: &CommandContext, job: &NamedJob, group: Option<&str>, alloc: Option<&str>) -> CommandOutcome {
     let whole = job.read(context).await?;
     let group = group.map(|given| group_of(&whole, Some(given))).transpose()?;
-    if whole["Stop"] == true {
+    if whole.stop {
         return Err(
             CliError::new(ErrorKind::NotFound, format!("the job {:?} is stopped", job.name)).hint(STARTS_AGAIN),
         );
     }
-    let all = job.part(context, "allocations").await?;
+    let all = job.allocations(context).await?;
     let mut running = api::current(&all);
-    running.retain(|one| one["ClientStatus"] == "running" && group.is_none_or(|group| one["TaskGroup"] == group));
+    running.retain(|one| one.is_running() && group.is_none_or(|group| one.task_group == group));
     if let Some(prefix) = alloc {
-        running.retain(|one| text(&one["ID"]).starts_with(prefix));
+        running.retain(|one| one.id.starts_with(prefix));
         if running.len() > 1 {
             let message = format!("the ids of {} allocations begin with {prefix:?}", running.len());
             return Err(CliError::invalid(message).hint("pass more digits"));
@@ -294,8 +294,8 @@ async fn restart(context: &CommandContext, job: &NamedJob, group: Option<&str>, 
     context.name_target()?;
     let mut restarted = Vec::new();
     for one in &running {
-        let request = NomadRequest::put(&["client", "allocation", text(&one["ID"]), "restart"], &json!({}));
-        if let Err(mut error) = job.call(context, request).await {
+        let request = NomadRequest::put(&["client", "allocation", &one.id, "restart"], &json!({}));
+        if let Err(mut error) = job.call::<IgnoredAny>(context, request).await {
             error.failure.causes.push(format!(
                 "{} of {} allocations were restarted",
                 restarted.len(),
@@ -303,7 +303,7 @@ async fn restart(context: &CommandContext, job: &NamedJob, group: Option<&str>, 
             ));
             return Err(error);
         }
-        restarted.push(&one["ID"]);
+        restarted.push(&one.id);
     }
     let sentence = format!(
         "restarted {}",
@@ -322,17 +322,17 @@ async fn node_id(context: &CommandContext, node: &str) -> Result<String, CliErro
     if node.parse::<revoada_scheduler::WorkId>().is_ok() {
         return Ok(node.to_owned());
     }
-    let nodes = api::call(context, &NomadRequest::get(&["nodes"])).await?.body;
-    let mut found: Vec<&Value> = items(&nodes).iter().filter(|one| one["Name"] == node).collect();
+    let nodes = api::nodes(context).await?;
+    let mut found: Vec<&NodeStub> = nodes.iter().filter(|one| one.name == node).collect();
     if found.is_empty() {
-        found.extend(items(&nodes).iter().filter(|one| api::short_id(&one["ID"]) == node));
+        found.extend(nodes.iter().filter(|one| api::short_id(&one.id) == node));
     }
     match found[..] {
-        [one] => Ok(text(&one["ID"]).to_owned()),
+        [one] => Ok(one.id.clone()),
         [] => Ok(node.to_owned()),
         _ => {
             let mut error = CliError::invalid(format!("several nodes were named {node:?}: pass the id of one"));
-            let described = |one: &&Value| format!("{} is {}", text(&one["ID"]), text(&one["Status"]));
+            let described = |one: &&NodeStub| format!("{} is {}", one.id, one.status);
             error.failure.causes = found.iter().map(described).collect();
             Err(error)
         }
@@ -354,20 +354,13 @@ async fn release_data(context: &CommandContext, arguments: &ReleaseArguments) ->
     );
     context.confirm(&question, *yes).await?;
     let body = json!({"Group": group.as_deref().unwrap_or_default(), "NodeID": id});
-    let answer = job
+    let answer: ReleasedData = job
         .call(context, NomadRequest::put(&["job", &job.name, "release-data"], &body))
         .await?;
     let (mut released, mut places) = (Vec::new(), Vec::new());
-    for one in items(&answer["Released"]) {
-        places.push(format!(
-            "{}[{}] on {}",
-            text(&one["Group"]),
-            one["Index"],
-            text(&one["NodeName"])
-        ));
-        released.push(
-            json!({"group": one["Group"], "index": one["Index"], "node": one["NodeName"], "volumes": one["Volumes"]}),
-        );
+    for one in &answer.released {
+        places.push(format!("{}[{}] on {}", one.group, one.index, one.node_name));
+        released.push(json!({"group": one.group, "index": one.index, "node": one.node_name, "volumes": one.volumes}));
     }
     if places.is_empty() && (group.is_some() || node.is_some()) {
         context.out.warn(&format!(

@@ -1,28 +1,30 @@
 //! Explains why groups have no node, from the `FailedTGAllocs` of an evaluation or a plan.
 
-use revoada::client::nomad_json::{fields, number, placement_failures};
+use revoada::client::nomad_answers::FailedPlacements;
 use revoada_core::text::counted;
 use serde_json::Value;
 
 use crate::output::printable;
 
 /// Returns the reasons of each group, for JSON.
-pub fn reasons_by_group(failed: &Value) -> Value {
+pub fn reasons_by_group(failed: &FailedPlacements) -> Value {
     Value::Object(
-        fields(failed)
-            .map(|(group, metrics)| (group.clone(), placement_failures(metrics).into()))
+        failed
+            .iter()
+            .map(|(group, metrics)| (group.clone(), metrics.reasons().into()))
             .collect(),
     )
 }
 
 /// Returns a line for each group, and an indented one for each reason.
-pub fn explain(failed: &Value) -> String {
+pub fn explain(failed: &FailedPlacements) -> String {
     let mut text = String::new();
-    for (group, metrics) in fields(failed) {
-        let count = counted(number(&metrics["CoalescedFailures"]) + 1, "allocation", "allocations");
+    for (group, metrics) in failed {
+        let count = counted(metrics.coalesced_failures + 1, "allocation", "allocations");
         text.push_str(&format!("cannot place {count} of the group {group:?}:\n"));
         text.extend(
-            placement_failures(metrics)
+            metrics
+                .reasons()
                 .iter()
                 .map(|reason| format!("  {}\n", printable(reason))),
         );
@@ -47,6 +49,6 @@ cannot place 2 allocations of the group \"web\":
   constraint \"${meta.rack} = a\" excludes 2 nodes
   dimension \"memory\" is exhausted on 1 node
 ";
-        assert_eq!(explain(&failed), expected);
+        assert_eq!(explain(&serde_json::from_value(failed).unwrap()), expected);
     }
 }

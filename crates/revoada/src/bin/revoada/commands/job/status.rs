@@ -1,16 +1,22 @@
 //! `job status`: the state of a job, and everything that keeps a part of it from running.
 
+use std::collections::BTreeMap;
+
 use revoada::client::nomad::NomadRequest;
-use revoada::client::nomad_json::{fields, items, number, text, unplaced_groups};
+use revoada::client::nomad_answers::{
+    AllocatedPort, Allocation, Deployment, Evaluation, FailedPlacements, Job, JobGroup, JobSummary, TaskEvent,
+    TaskState, Whole,
+};
 use revoada_core::host_port::HostAndPort;
 use revoada_core::timestamp::Timestamp;
 use revoada_scheduler::JobDocument;
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
 
 use super::api::{self, NamedJob, if_found, short_id};
 use super::{documents, placement};
 use crate::connect::CommandContext;
-use crate::failure::{CliError, CommandExit, CommandOutcome};
+use crate::failure::{CommandExit, CommandOutcome};
 use crate::output::{OutputDevice, TableCell, TextStyle, TextTable, note, printable};
 
 /// The most allocations whose ports are read one by one.
@@ -24,127 +30,219 @@ without a `watchdog` on its node, a task can still run twice if it survives
 SIGKILL, or if the node's process and the task's supervisor both die
 ";
 
+/// The result, as `-o json` prints it.
+#[derive(Default, Serialize)]
+struct JobStatus {
+    name: String,
+    namespace: String,
+    #[serde(rename = "type")]
+    kind: String,
+    status: String,
+    stopped: bool,
+    version: u64,
+    groups: Vec<GroupStatus>,
+    allocations: Vec<AllocationStatus>,
+    deployment: Option<DeploymentStatus>,
+    unplaced: Value,
+    exclusive: Vec<String>,
+    waiting: BTreeMap<String, String>,
+}
+
+#[derive(Serialize)]
+struct DeploymentStatus {
+    id: String,
+    version: u64,
+    status: String,
+    description: String,
+}
+
+#[derive(Serialize)]
+struct GroupStatus {
+    name: String,
+    count: u64,
+    queued: u64,
+    starting: u64,
+    running: u64,
+    failed: u64,
+    complete: u64,
+    lost: u64,
+    healthy: Option<u64>,
+}
+
+#[derive(Serialize)]
+struct AllocationStatus {
+    id: String,
+    name: String,
+    group: String,
+    node: String,
+    version: u64,
+    desired: String,
+    status: String,
+    healthy: Option<bool>,
+    ports: Vec<PortStatus>,
+    tasks: Vec<TaskStatus>,
+}
+
+#[derive(Serialize)]
+struct PortStatus {
+    label: String,
+    address: String,
+    port: u16,
+    to: u16,
+}
+
+#[derive(Serialize)]
+struct TaskStatus {
+    name: String,
+    state: String,
+    failed: bool,
+    restarts: u64,
+    /// Newest first.
+    events: Vec<EventStatus>,
+}
+
+#[derive(Serialize)]
+struct EventStatus {
+    time: String,
+    #[serde(rename = "type")]
+    kind: String,
+    message: String,
+}
+
 pub async fn run(context: &CommandContext, named: &NamedJob) -> CommandOutcome {
     let job = named.read(context).await?;
-    let summary = named.part(context, "summary").await?;
-    let deployment = named.part(context, "deployment").await?;
-    let evaluations = named.part(context, "evaluations").await?;
-    let all = named.part(context, "allocations").await?;
+    let summary: JobSummary = named.part(context, "summary").await?;
+    let deployment: Option<Deployment> = named.part(context, "deployment").await?;
+    let evaluations: Vec<Evaluation> = named.part(context, "evaluations").await?;
+    let all = named.allocations(context).await?;
     let mut allocations = Vec::new();
     for (position, stub) in api::current(&all).into_iter().enumerate() {
-        let ports = match position < PORTS_READ_MAX && !api::has_ended(stub) {
-            true => ports(context, named, stub).await?,
-            false => Vec::new(),
-        };
-        allocations.push(allocation(stub, &ports));
+        let mut whole: Option<Allocation> = None;
+        if position < PORTS_READ_MAX && !stub.has_ended() {
+            whole = if_found(named.call(context, NomadRequest::get(&["allocation", &stub.id])).await)?;
+        }
+        allocations.push(allocation(stub, whole.unwrap_or_default().ports()));
     }
-    let groups: Vec<Value> = items(&job["TaskGroups"])
-        .iter()
-        .map(|one| group(one, &summary, &deployment))
-        .collect();
-    let failed = failed_placements(&evaluations, &summary);
-    let status = json!({
-        "name": named.name, "namespace": named.namespace, "type": job["Type"], "status": job["Status"],
-        "stopped": job["Stop"], "version": job["Version"], "groups": groups, "allocations": allocations,
-        "deployment": deployment.is_object().then(|| json!({
-            "id": deployment["ID"], "version": deployment["JobVersion"], "status": deployment["Status"],
-            "description": deployment["StatusDescription"],
-        })),
-        "unplaced": placement::reasons_by_group(&failed), "exclusive": exclusive_groups(&job),
-        "waiting": summary["Waiting"].as_object().cloned().unwrap_or_default(),
-    });
-    let state = documents::status_of(&job);
+    let groups = job.task_groups.iter();
+    let failed = summary.unplaced(&evaluations);
+    let status = JobStatus {
+        name: named.name.clone(),
+        namespace: named.namespace.clone(),
+        kind: job.kind.clone(),
+        status: job.status.clone(),
+        stopped: job.stop,
+        version: job.version,
+        groups: groups.map(|one| group(one, &summary, deployment.as_ref())).collect(),
+        allocations,
+        deployment: deployment.map(|deployment| DeploymentStatus {
+            id: deployment.id,
+            version: deployment.job_version,
+            status: deployment.status,
+            description: deployment.status_description,
+        }),
+        unplaced: placement::reasons_by_group(&failed),
+        exclusive: exclusive_groups(&job),
+        waiting: summary.waiting,
+    };
     context
         .out
-        .value(&status, || render(&status, &state, &failed, context.out.device()))?;
-    if documents::has_launches(&job) && !context.out.is_json() {
+        .value(&status, || render(&status, &failed, context.out.device()))?;
+    if job.has_launches() && !context.out.is_json() {
         note(documents::LAUNCHES);
     }
     Ok(CommandExit::Done)
 }
 
-async fn ports(context: &CommandContext, named: &NamedJob, stub: &Value) -> Result<Vec<Value>, CliError> {
-    let whole = named
-        .call(context, NomadRequest::get(&["allocation", text(&stub["ID"])]))
-        .await;
-    let whole = if_found(whole)?.unwrap_or_default();
-    let port = |port: &Value| json!({"label": port["Label"], "address": port["HostIP"], "port": port["Value"], "to": port["To"]});
-    Ok(items(&whole["AllocatedResources"]["Shared"]["Ports"])
-        .iter()
-        .map(port)
-        .collect())
-}
-
-fn group(group: &Value, summary: &Value, deployment: &Value) -> Value {
-    let name = text(&group["Name"]);
-    let count = |field: &str| number(&summary["Summary"][name][field]);
-    // A deployment keeps its count after the allocations have ended.
-    let healthy = deployment["TaskGroups"][name]["HealthyAllocs"].as_u64();
-    json!({
-        "name": name, "count": group["Count"], "queued": count("Queued"), "starting": count("Starting"),
-        "running": count("Running"), "failed": count("Failed"), "complete": count("Complete"), "lost": count("Lost"),
-        "healthy": healthy.map(|healthy| healthy.min(count("Running"))),
-    })
+fn group(group: &JobGroup, summary: &JobSummary, deployment: Option<&Deployment>) -> GroupStatus {
+    let counts = summary.group(&group.name);
+    let deployed = deployment.and_then(|deployment| deployment.task_groups.get(&group.name));
+    GroupStatus {
+        name: group.name.clone(),
+        count: group.count,
+        queued: counts.queued,
+        starting: counts.starting,
+        running: counts.running,
+        failed: counts.failed,
+        complete: counts.complete,
+        lost: counts.lost,
+        // A deployment keeps its count after the allocations have ended.
+        healthy: deployed.map(|deployed| deployed.healthy_allocs.min(counts.running)),
+    }
 }
 
 /// Returns the names of the groups that must not run twice.
-fn exclusive_groups(job: &Value) -> Vec<String> {
+fn exclusive_groups(job: &Whole<Job>) -> Vec<String> {
     // The node has parsed the same document, so only a job of a later version can fail here.
-    let job = JobDocument::parse(job.clone()).unwrap_or_default();
+    let job = JobDocument::parse(job.json().clone()).unwrap_or_default();
     let groups = job.task_groups.iter().filter(|group| job.is_exclusive(group));
     groups.map(|group| group.name.clone()).collect()
 }
 
-fn allocation(stub: &Value, ports: &[Value]) -> Value {
-    let event = |event: &Value| {
-        let time = Timestamp::from_ns(number(&event["Time"])).rfc3339_seconds();
-        json!({"time": time, "type": event["Type"], "message": event["DisplayMessage"]})
+fn allocation(stub: &Allocation, ports: &[AllocatedPort]) -> AllocationStatus {
+    let port = |port: &AllocatedPort| PortStatus {
+        label: port.label.clone(),
+        address: port.host_ip.clone(),
+        port: port.value,
+        to: port.to,
     };
-    let task = |(name, task): (&String, &Value)| {
-        let events: Vec<Value> = items(&task["Events"]).iter().rev().map(event).collect();
-        json!({"name": name, "state": task["State"], "failed": task["Failed"], "restarts": task["Restarts"], "events": events})
+    let event = |event: &TaskEvent| EventStatus {
+        time: Timestamp::from_ns(event.time).rfc3339_seconds(),
+        kind: event.kind.clone(),
+        message: event.display_message.clone(),
     };
-    json!({
-        "id": stub["ID"], "name": api::instance(stub), "group": stub["TaskGroup"], "node": stub["NodeName"],
-        "version": stub["JobVersion"], "desired": stub["DesiredStatus"], "status": stub["ClientStatus"],
-        "healthy": stub["DeploymentStatus"]["Healthy"], "ports": ports,
-        "tasks": fields(&stub["TaskStates"]).map(task).collect::<Vec<_>>(),
-    })
+    let task = |(name, task): (&String, &TaskState)| TaskStatus {
+        name: name.clone(),
+        state: task.state.clone(),
+        failed: task.failed,
+        restarts: task.restarts,
+        events: task.events.iter().rev().map(event).collect(),
+    };
+    AllocationStatus {
+        id: stub.id.clone(),
+        name: stub.instance(),
+        group: stub.task_group.clone(),
+        node: stub.node_name.clone(),
+        version: stub.job_version,
+        desired: stub.desired_status.clone(),
+        status: stub.client_status.clone(),
+        healthy: stub.healthy(),
+        ports: ports.iter().map(port).collect(),
+        tasks: stub.task_states.iter().map(task).collect(),
+    }
 }
 
-/// Returns the newest failures of the groups that still have allocations without a node.
-fn failed_placements(evaluations: &Value, summary: &Value) -> Value {
-    unplaced_groups(evaluations, summary)
-        .map(|(group, metrics)| (group.clone(), metrics.clone()))
-        .collect()
-}
-
-fn render(status: &Value, state: &str, failed: &Value, device: OutputDevice) -> String {
+fn render(status: &JobStatus, failed: &FailedPlacements, device: OutputDevice) -> String {
     let line = |text: String| printable(&text) + "\n";
-    let [name, namespace, kind] = ["name", "namespace", "type"].map(|field| text(&status[field]));
-    let mut head = line(format!(
-        "{name} in {namespace}: {state} ({kind}, version {})",
-        status["version"]
-    ));
-    if let deployment @ Value::Object(_) = &status["deployment"] {
-        let (id, description) = (short_id(&deployment["id"]), text(&deployment["description"]));
+    let JobStatus {
+        name,
+        namespace,
+        kind,
+        version,
+        ..
+    } = status;
+    let state = documents::status_text(&status.status, status.stopped);
+    let mut head = line(format!("{name} in {namespace}: {state} ({kind}, version {version})"));
+    if let Some(deployment) = &status.deployment {
+        let (id, version) = (short_id(&deployment.id), deployment.version);
         head += &line(format!(
-            "deployment {id} of version {}: {description}",
-            deployment["version"]
+            "deployment {id} of version {version}: {}",
+            deployment.description
         ));
     }
-    for group in items(&status["exclusive"]) {
+    for group in &status.exclusive {
         head += &line(format!(
-            "group {} is exclusive: it stops when its node's lease expires",
-            text(group)
+            "group {group} is exclusive: it stops when its node's lease expires"
         ));
     }
-    if !items(&status["exclusive"]).is_empty() {
+    if !status.exclusive.is_empty() {
         head += WITHOUT_WATCHDOG;
     }
-    let waiting = fields(&status["waiting"]).map(|(group, why)| line(format!("group {group}: {}", text(why))));
+    let waiting = status
+        .waiting
+        .iter()
+        .map(|(group, why)| line(format!("group {group}: {why}")));
     let mut parts = vec![head, groups_table(status).render(device)];
-    if !items(&status["allocations"]).is_empty() {
+    if !status.allocations.is_empty() {
         parts.push(allocations_table(status).render(device));
     }
     parts.extend([placement::explain(&beyond_waiting(failed, status)), waiting.collect()]);
@@ -160,17 +258,14 @@ fn render(status: &Value, state: &str, failed: &Value, device: OutputDevice) -> 
 }
 
 /// Returns the failures of the groups that have another reason than the one that they wait for.
-fn beyond_waiting(failed: &Value, status: &Value) -> Value {
-    let has_other = |(group, metrics): &(&String, &Value)| {
-        let why = status["waiting"][group.as_str()].as_str();
-        why.is_none()
-            || fields(&metrics["DimensionExhausted"]).next().is_some()
-            || fields(&metrics["ConstraintFiltered"]).any(|(constraint, _)| why != Some(constraint.as_str()))
-    };
-    fields(failed)
-        .filter(has_other)
-        .map(|(group, metrics)| (group.clone(), metrics.clone()))
-        .collect()
+fn beyond_waiting(failed: &FailedPlacements, status: &JobStatus) -> FailedPlacements {
+    let mut failed = failed.clone();
+    failed.retain(|group, failure| {
+        status.waiting.get(group).is_none_or(|why| {
+            !failure.dimension_exhausted.is_empty() || failure.constraint_filtered.keys().any(|other| other != why)
+        })
+    });
+    failed
 }
 
 /// Returns the lines after the failing tasks, of which `more` are not shown.
@@ -183,71 +278,72 @@ fn advice(name: &str, namespace: &str, more: usize) -> String {
     }
 }
 
-fn groups_table(status: &Value) -> TextTable {
+fn groups_table(status: &JobStatus) -> TextTable {
     let mut table = TextTable::new(&[
         "GROUP", "COUNT", "QUEUED", "STARTING", "RUNNING", "HEALTHY", "FAILED", "COMPLETE",
     ]);
-    for group in items(&status["groups"]) {
-        let counts = [
-            "count", "queued", "starting", "running", "healthy", "failed", "complete",
+    for group in &status.groups {
+        let healthy = group.healthy.map_or("-".to_owned(), |count| count.to_string());
+        let cells = [
+            group.name.clone(),
+            group.count.to_string(),
+            group.queued.to_string(),
+            group.starting.to_string(),
+            group.running.to_string(),
+            healthy,
+            group.failed.to_string(),
+            group.complete.to_string(),
         ];
-        let counts = counts.map(|field| group[field].as_u64().map_or("-".to_owned(), |count| count.to_string()));
-        table.row(std::iter::once(text(&group["name"]).into()).chain(counts.map(TableCell::from)));
+        table.row(cells.map(TableCell::from));
     }
     table
 }
 
-fn allocations_table(status: &Value) -> TextTable {
+fn allocations_table(status: &JobStatus) -> TextTable {
     let mut table = TextTable::new(&["ALLOC", "GROUP", "NODE", "VERSION", "STATUS", "PORTS"]).wrapped();
-    let port = |port: &Value| {
+    let port = |port: &PortStatus| {
         let address = HostAndPort {
-            host: text(&port["address"]),
-            port: number(&port["port"]).try_into().unwrap_or_default(),
+            host: &port.address,
+            port: port.port,
         };
-        match number(&port["to"]) {
+        match port.to {
             0 => address.to_string(),
             to => format!("{address}->{to}"),
         }
     };
-    for one in items(&status["allocations"]) {
-        let state = match text(&one["status"]) {
-            "running" if one["healthy"] == false => TableCell::styled("unhealthy", TextStyle::Bad),
+    for one in &status.allocations {
+        let state = match &*one.status {
+            "running" if one.healthy == Some(false) => TableCell::styled("unhealthy", TextStyle::Bad),
             state @ ("running" | "complete") => TableCell::styled(state, TextStyle::Good),
             state @ "pending" => TableCell::styled(state, TextStyle::Warn),
             state => TableCell::styled(state, TextStyle::Bad),
         };
         table.row([
-            short_id(&one["id"]).into(),
-            text(&one["name"]).into(),
-            text(&one["node"]).into(),
-            one["version"].to_string().into(),
+            short_id(&one.id).into(),
+            one.name.as_str().into(),
+            one.node.as_str().into(),
+            one.version.to_string().into(),
             state,
-            items(&one["ports"])
-                .iter()
-                .map(port)
-                .collect::<Vec<_>>()
-                .join(" ")
-                .into(),
+            one.ports.iter().map(port).collect::<Vec<_>>().join(" ").into(),
         ]);
     }
     table
 }
 
 /// Returns the newest events of each task that has failed, was restarted, is unhealthy or has not started.
-fn failing_tasks(status: &Value, device: OutputDevice) -> Vec<String> {
+fn failing_tasks(status: &JobStatus, device: OutputDevice) -> Vec<String> {
     let mut parts = Vec::new();
-    for one in items(&status["allocations"]) {
-        let is_failing = |task: &&Value| {
-            let is_unwell = task["failed"] == true || number(&task["restarts"]) > 0 || one["healthy"] == false;
-            (is_unwell || task["state"] == "pending") && !items(&task["events"]).is_empty()
+    for one in &status.allocations {
+        let is_failing = |task: &&TaskStatus| {
+            let is_unwell = task.failed || task.restarts > 0 || one.healthy == Some(false);
+            (is_unwell || task.state == "pending") && !task.events.is_empty()
         };
-        for task in items(&one["tasks"]).iter().filter(is_failing) {
+        for task in one.tasks.iter().filter(is_failing) {
             let mut table = TextTable::new(&["TIME", "EVENT", "MESSAGE"]).wrapped();
-            for event in items(&task["events"]).iter().take(EVENTS_SHOWN_MAX) {
-                table.row(["time", "type", "message"].map(|field| text(&event[field]).into()));
+            for event in task.events.iter().take(EVENTS_SHOWN_MAX) {
+                table.row([&event.time, &event.kind, &event.message].map(|cell| cell.as_str().into()));
             }
-            let [task, name, node] = [&task["name"], &one["name"], &one["node"]].map(text);
-            let heading = printable(&format!("task {task} of {name} on {node}:"));
+            let heading = printable(&format!("task {} of {} on {}:", task.name, one.name, one.node));
             parts.push(format!("{heading}\n{}", table.render(device)));
         }
     }
@@ -256,6 +352,8 @@ fn failing_tasks(status: &Value, device: OutputDevice) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
     use crate::output::assert_fits;
 
@@ -269,14 +367,18 @@ mod tests {
             "ID": "0123abcd-0000", "Name": "shop.storefront[0]", "TaskGroup": "storefront", "NodeName": "node-1",
             "JobVersion": 3, "ClientStatus": "pending", "TaskStates": {"web": {"State": "pending", "Events": events}},
         });
-        let port = json!({"address": "192.168.100.200", "port": 28080, "to": 8080});
-        let status = json!({
-            "name": "shop", "namespace": "default", "type": "service", "version": 3, "waiting": {"db": "its node is down"},
-            "exclusive": ["db"],
-            "groups": [group(&json!({"Name": "storefront", "Count": 1}), &Value::Null, &Value::Null)],
-            "allocations": [allocation(&stub, &[port.clone(), port])],
-        });
-        let text = render(&status, "pending", &Value::Null, OutputDevice::PLAIN);
+        let port = json!({"HostIP": "192.168.100.200", "Value": 28080, "To": 8080});
+        let ports: Vec<AllocatedPort> = serde_json::from_value(json!([port, port])).unwrap();
+        let storefront = serde_json::from_value(json!({"Name": "storefront", "Count": 1})).unwrap();
+        let status = JobStatus {
+            name: "shop".to_owned(),
+            waiting: [("db".to_owned(), "its node is down".to_owned())].into(),
+            exclusive: vec!["db".to_owned()],
+            groups: vec![group(&storefront, &JobSummary::default(), None)],
+            allocations: vec![allocation(&serde_json::from_value(stub).unwrap(), &ports)],
+            ..JobStatus::default()
+        };
+        let text = render(&status, &FailedPlacements::new(), OutputDevice::PLAIN);
         assert_fits(&text);
         assert!(
             text.contains("192.168.100.200:28080->8080") && text.contains("group db: its node is down"),

@@ -4,12 +4,15 @@ use std::time::Duration;
 
 use revoada::client::message::AppliedResource;
 use revoada::client::nomad::NomadRequest;
-use revoada::client::nomad_json::{fields, items, number, text};
+use revoada::client::nomad_answers::{
+    Evaluation, FailedPlacements, Job, JobChange, JobGroup, PlannedUpdates, Variable,
+};
 use revoada_core::error::ErrorKind;
 use revoada_jobspec::compose::secrets_path;
 use revoada_scheduler::META_GROUP_NAMES;
 use revoada_store::ApplyAction;
-use serde_json::{Value, json};
+use serde::de::IgnoredAny;
+use serde_json::{Map, Value, json};
 
 use super::api::{self, KIND, NamedJob, if_found};
 use super::input::PreparedJob;
@@ -21,22 +24,13 @@ use crate::output::{note, printable};
 /// Time limit for the scheduler's verdict on a job that is stored.
 const EVALUATION_LIMIT: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_millis(20);
-/// The counts of a plan, each with its words.
-const PLANNED: [(&str, &str); 6] = [
-    ("Place", "to create"),
-    ("Stop", "to stop"),
-    ("Migrate", "to move"),
-    ("Canary", "as canaries"),
-    ("InPlaceUpdate", "to update in place"),
-    ("DestructiveUpdate", "to replace"),
-];
 
 /// The result of a submission or a plan.
 pub struct SubmittedJob {
     /// The fields that resources have too. The revision is the job's `JobModifyIndex`.
     pub result: AppliedResource,
     /// Further fields of its result in JSON: `warnings`, `unplaced` and `plan`.
-    pub details: Value,
+    pub details: Map<String, Value>,
 }
 
 /// Submits a job, or only plans it; and prints its warnings, and the reasons why parts of it have no node.
@@ -47,19 +41,22 @@ pub async fn submit(
     dry_run: bool,
 ) -> Result<SubmittedJob, CliError> {
     let named = &prepared.named;
-    let replaces_other = is_compose(&prepared.job) && is_not_from_compose(context, named).await?;
+    let replaces_other = prepared.is_compose() && is_not_from_compose(context, named).await?;
     let (answer, action) = match dry_run {
         true => plan(context, prepared, if_revision).await?,
         false => register(context, prepared, if_revision).await?,
     };
-    let failed = match dry_run {
-        true => answer["FailedTGAllocs"].clone(),
-        false => unplaced(context, named, &answer).await,
+    let failed = if dry_run {
+        answer.failed.clone()
+    } else {
+        unplaced(context, named, &answer).await
     };
-    let listed = text(&answer["Warnings"])
-        .lines()
-        .filter_map(|line| line.trim().strip_prefix("* "));
-    let mut warnings: Vec<&str> = prepared.warnings.iter().map(String::as_str).chain(listed).collect();
+    let mut warnings: Vec<&str> = prepared
+        .warnings
+        .iter()
+        .map(String::as_str)
+        .chain(answer.warnings())
+        .collect();
     if replaces_other {
         warnings.push(
             "this replaces a job that was not created from a Compose file; to keep both, apply that job again, and \
@@ -69,13 +66,9 @@ pub async fn submit(
     for warning in &warnings {
         note(printable(&format!("warning: {}: {warning}", named.name)));
     }
-    let planned = &answer["Annotations"]["DesiredTGUpdates"];
-    for (group, counts) in fields(planned) {
-        let counts = PLANNED.iter().map(|(field, words)| (number(&counts[field]), words));
-        let counts: Vec<String> = counts
-            .filter(|(count, _)| *count > 0)
-            .map(|(count, words)| format!("{count} {words}"))
-            .collect();
+    let planned = &answer.annotations.updates;
+    for (group, updates) in planned.iter() {
+        let counts = planned_counts(updates);
         if !counts.is_empty() {
             note(printable(&format!(
                 "{}, group {group}: {}",
@@ -85,9 +78,11 @@ pub async fn submit(
         }
     }
     warn_of_unplaced(named, &failed);
-    let mut details = json!({"warnings": warnings, "unplaced": placement::reasons_by_group(&failed)});
+    let mut details = Map::new();
+    details.insert("warnings".to_owned(), warnings.into());
+    details.insert("unplaced".to_owned(), placement::reasons_by_group(&failed));
     if dry_run {
-        details["plan"] = planned.clone();
+        details.insert("plan".to_owned(), planned.json().clone());
     }
     let result = AppliedResource {
         group: String::new(),
@@ -95,14 +90,28 @@ pub async fn submit(
         namespace: named.namespace.clone(),
         name: named.name.clone(),
         action,
-        revision: number(&answer["JobModifyIndex"]),
+        revision: answer.job_modify_index,
     };
     Ok(SubmittedJob { result, details })
 }
 
+/// Describes the counts of a plan that are not 0.
+fn planned_counts(updates: &PlannedUpdates) -> Vec<String> {
+    let counts = [
+        (updates.place, "to create"),
+        (updates.stop, "to stop"),
+        (updates.migrate, "to move"),
+        (updates.canary, "as canaries"),
+        (updates.in_place_update, "to update in place"),
+        (updates.destructive_update, "to replace"),
+    ];
+    let counts = counts.iter().filter(|(count, _)| *count > 0);
+    counts.map(|(count, words)| format!("{count} {words}")).collect()
+}
+
 /// Prints the reasons why groups have no node.
-pub fn warn_of_unplaced(named: &NamedJob, failed: &Value) {
-    if fields(failed).next().is_some() {
+pub fn warn_of_unplaced(named: &NamedJob, failed: &FailedPlacements) {
+    if !failed.is_empty() {
         note(format!(
             "warning: {}: {}",
             printable(&named.name),
@@ -119,7 +128,7 @@ async fn plan(
     context: &CommandContext,
     prepared: &PreparedJob,
     if_revision: Option<u64>,
-) -> Result<(Value, ApplyAction), CliError> {
+) -> Result<(JobChange, ApplyAction), CliError> {
     let named = &prepared.named;
     let body = json!({"Job": prepared.job, "Diff": true});
     let request = NomadRequest::put(&["job", &named.name, "plan"], &body).repeatable();
@@ -133,12 +142,14 @@ async fn plan(
                 "the namespace {} will be created; placement is not planned",
                 named.namespace
             )));
-            json!({"Diff": {"Type": "Added"}})
+            let mut answer = JobChange::default();
+            answer.diff.kind = "Added".to_owned();
+            answer
         }
         answer => answer?,
     };
-    expect_revision(if_revision, number(&answer["JobModifyIndex"]))?;
-    let action = match text(&answer["Diff"]["Type"]) {
+    expect_revision(if_revision, answer.job_modify_index)?;
+    let action = match &*answer.diff.kind {
         "Added" => ApplyAction::Created,
         "None" if changed_secrets(context, prepared).await?.is_empty() => ApplyAction::Unchanged,
         _ => ApplyAction::Updated,
@@ -148,7 +159,7 @@ async fn plan(
 
 async fn lacks_namespace(context: &CommandContext, named: &NamedJob) -> bool {
     let read = named
-        .call(context, NomadRequest::get(&["namespace", &named.namespace]))
+        .call::<IgnoredAny>(context, NomadRequest::get(&["namespace", &named.namespace]))
         .await;
     matches!(if_found(read), Ok(None))
 }
@@ -167,9 +178,9 @@ async fn register(
     context: &CommandContext,
     prepared: &PreparedJob,
     if_revision: Option<u64>,
-) -> Result<(Value, ApplyAction), CliError> {
+) -> Result<(JobChange, ApplyAction), CliError> {
     let named = &prepared.named;
-    let former = match is_compose(&prepared.job) {
+    let former = match prepared.is_compose() {
         true => named.find(context).await?,
         false => None,
     };
@@ -184,7 +195,7 @@ async fn register(
         "Job": prepared.job, "Submission": prepared.submission, "CreateNamespace": true,
         "EnforceIndex": if_revision.is_some(), "JobModifyIndex": if_revision.unwrap_or_default(),
     });
-    let answer = named.call(context, NomadRequest::put(&["jobs"], &body)).await?;
+    let answer: JobChange = named.call(context, NomadRequest::put(&["jobs"], &body)).await?;
     match &former {
         Some(former) => {
             let mut unused = secret_paths(former);
@@ -195,10 +206,10 @@ async fn register(
             error.hint("the job is stored, and is waiting for its secrets: run the same command again")
         })?,
     }
-    if former.is_some() && answer["Changed"] == "unchanged" {
+    if former.is_some() && answer.changed == "unchanged" {
         start_failed_services(context, named).await?;
     }
-    let action = match text(&answer["Changed"]) {
+    let action = match &*answer.changed {
         "created" => ApplyAction::Created,
         "unchanged" if changed.is_empty() => ApplyAction::Unchanged,
         _ => ApplyAction::Updated,
@@ -208,20 +219,20 @@ async fn register(
 
 /// Starts the failed services of a Compose file again, as `docker compose up` does. Without `restart`, nothing else would.
 async fn start_failed_services(context: &CommandContext, named: &NamedJob) -> Result<(), CliError> {
-    let all = named.part(context, "allocations").await?;
+    let all = named.allocations(context).await?;
     let mut failed = api::current(&all);
-    failed.retain(|one| one["DesiredStatus"] == "run" && one["ClientStatus"] == "failed");
+    failed.retain(|one| one.is_desired() && one.has_failed());
     if failed.is_empty() {
         return Ok(());
     }
     let body = json!({"EvalOptions": {"ForceReschedule": true}});
     let request = NomadRequest::put(&["job", &named.name, "evaluate"], &body).repeatable();
-    named.call(context, request).await?;
+    named.call::<IgnoredAny>(context, request).await?;
     for one in failed {
         note(printable(&format!(
             "{}: {} had failed, and starts again",
             named.name,
-            api::instance(one)
+            one.instance()
         )));
     }
     Ok(())
@@ -233,8 +244,8 @@ pub async fn is_not_from_compose(context: &CommandContext, named: &NamedJob) -> 
     Ok(named.find(context).await?.is_some_and(|job| !is_compose(&job)))
 }
 
-fn is_compose(job: &Value) -> bool {
-    job["Meta"][META_GROUP_NAMES] == "true"
+fn is_compose(job: &Job) -> bool {
+    job.meta(META_GROUP_NAMES) == Some("true")
 }
 
 fn variable_segments(path: &str) -> Vec<&str> {
@@ -247,9 +258,9 @@ async fn changed_secrets<'a>(context: &CommandContext, prepared: &'a PreparedJob
     for (path, values) in &prepared.secrets {
         let stored = prepared
             .named
-            .call(context, NomadRequest::get(&variable_segments(path)))
+            .call::<Variable>(context, NomadRequest::get(&variable_segments(path)))
             .await;
-        if if_found(stored)?.is_none_or(|stored| stored["Items"] != json!(values)) {
+        if if_found(stored)?.is_none_or(|stored| stored.items != *values) {
             changed.push(path.as_str());
         }
     }
@@ -260,27 +271,25 @@ async fn write_secrets(context: &CommandContext, prepared: &PreparedJob, paths: 
     for path in paths {
         let body = json!({"Namespace": prepared.named.namespace, "Path": path, "Items": prepared.secrets[*path]});
         let request = NomadRequest::put(&variable_segments(path), &body).repeatable();
-        prepared.named.call(context, request).await?;
+        prepared.named.call::<IgnoredAny>(context, request).await?;
     }
     Ok(())
 }
 
 /// Returns the paths of the variables in which `apply` has stored the secrets of a job.
-fn secret_paths(job: &Value) -> Vec<String> {
-    let has_secrets = |group: &&Value| {
-        let mut templates = items(&group["Tasks"]).iter().flat_map(|task| items(&task["Templates"]));
-        is_compose(job) && templates.any(|template| text(&template["DestPath"]).starts_with("secrets/secret-"))
+fn secret_paths(job: &Job) -> Vec<String> {
+    let has_secrets = |group: &&JobGroup| {
+        let mut templates = group.tasks.iter().flat_map(|task| &task.templates);
+        is_compose(job) && templates.any(|template| template.dest_path.starts_with("secrets/secret-"))
     };
-    let groups = items(&job["TaskGroups"]).iter().filter(has_secrets);
-    groups
-        .map(|group| secrets_path(text(&job["ID"]), text(&group["Name"])))
-        .collect()
+    let groups = job.task_groups.iter().filter(has_secrets);
+    groups.map(|group| secrets_path(&job.id, &group.name)).collect()
 }
 
 async fn delete_variables(context: &CommandContext, named: &NamedJob, paths: &[String]) -> Result<(), CliError> {
     for path in paths {
         named
-            .call(context, NomadRequest::delete(&variable_segments(path)).repeatable())
+            .call::<IgnoredAny>(context, NomadRequest::delete(&variable_segments(path)).repeatable())
             .await?;
     }
     Ok(())
@@ -288,21 +297,20 @@ async fn delete_variables(context: &CommandContext, named: &NamedJob, paths: &[S
 
 /// Waits for the evaluation of a write, and returns its `FailedTGAllocs`. The write stands whatever happens here, so any
 /// failure only loses the explanation.
-pub async fn unplaced(context: &CommandContext, named: &NamedJob, answer: &Value) -> Value {
-    let id = text(&answer["EvalID"]);
+pub async fn unplaced(context: &CommandContext, named: &NamedJob, answer: &JobChange) -> FailedPlacements {
+    let id = &answer.evaluation;
     let verdict = async {
         while !id.is_empty()
-            && let Ok(mut evaluation) = named.call(context, NomadRequest::get(&["evaluation", id])).await
+            && let Ok(evaluation) = named
+                .call::<Evaluation>(context, NomadRequest::get(&["evaluation", id]))
+                .await
         {
-            if evaluation["Status"] != "pending" {
-                return evaluation
-                    .get_mut("FailedTGAllocs")
-                    .map(Value::take)
-                    .unwrap_or_default();
+            if evaluation.status != "pending" {
+                return evaluation.failed;
             }
             tokio::time::sleep(PAUSE).await;
         }
-        Value::Null
+        FailedPlacements::new()
     };
     tokio::time::timeout(EVALUATION_LIMIT, verdict)
         .await
@@ -319,7 +327,7 @@ pub async fn purge(
     let Some(job) = named.find(context).await? else {
         return Ok(None);
     };
-    let revision = number(&job["JobModifyIndex"]);
+    let revision = job.job_modify_index;
     expect_revision(if_revision, revision)?;
     if if_revision.is_some() {
         return Err(
@@ -330,7 +338,7 @@ pub async fn purge(
         return Ok(Some(revision));
     }
     let request = NomadRequest::delete(&["job", &named.name]).with("purge", "true");
-    let answer = named.call(context, request).await?;
+    let answer: JobChange = named.call(context, request).await?;
     delete_variables(context, named, &secret_paths(&job)).await?;
-    Ok(Some(number(&answer["JobModifyIndex"])))
+    Ok(Some(answer.job_modify_index))
 }

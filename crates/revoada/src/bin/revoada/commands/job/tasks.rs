@@ -1,10 +1,9 @@
 //! The tasks that `logs` and `exec` name, as in `job/web` or `deployment/web -c proxy`.
 
-use revoada::client::nomad_json::{fields, items, text};
+use revoada::client::nomad_answers::{Allocation, Job, JobGroup, TaskState, Whole};
 use revoada_core::error::ErrorKind;
 use revoada_core::resource::KindSelector;
 use revoada_core::text::shell_word;
-use serde_json::Value;
 
 use super::api::{self, NamedJob};
 use super::runners::WorkRunners;
@@ -24,7 +23,7 @@ const KINDS: [(&str, &str, &str); 4] = [
 /// A task in the specification of a job.
 pub struct DeclaredTask<'a> {
     /// The group that contains it.
-    pub group: &'a Value,
+    pub group: &'a JobGroup,
     name: &'a str,
 }
 
@@ -33,7 +32,7 @@ pub struct ChosenTasks<'a> {
     /// The name of the job.
     pub named: NamedJob,
     /// The job.
-    pub job: Value,
+    pub job: Whole<Job>,
     of: &'a OfPod,
 }
 
@@ -68,7 +67,7 @@ impl<'a> ChosenTasks<'a> {
         if self.declared().next().is_some() {
             return Ok(self);
         }
-        let all = tasks_of(&self.job).map(|task| selecting_flags(text(&task.group["Name"]), task.name));
+        let all = tasks_of(&self.job).map(|task| selecting_flags(&task.group.name, task.name));
         let mut error = CliError::invalid(format!("{} has no such group or task; select one with:", self.of.pod));
         error.failure.causes = all.collect();
         Err(error)
@@ -76,7 +75,7 @@ impl<'a> ChosenTasks<'a> {
 
     /// Returns the chosen tasks of the job, each with its group.
     pub fn declared(&self) -> impl Iterator<Item = DeclaredTask<'_>> {
-        tasks_of(&self.job).filter(|task| self.has(text(&task.group["Name"]), task.name))
+        tasks_of(&self.job).filter(|task| self.has(&task.group.name, task.name))
     }
 
     fn has(&self, group: &str, task: &str) -> bool {
@@ -90,21 +89,19 @@ impl<'a> ChosenTasks<'a> {
     }
 
     /// Returns the chosen allocations: the current ones, or those whose id has the prefix.
-    pub fn allocations<'v>(&self, all: &'v Value) -> Vec<&'v Value> {
+    pub fn allocations<'v>(&self, all: &'v [Allocation]) -> Vec<&'v Allocation> {
         match &self.of.alloc {
-            Some(prefix) => items(all)
-                .iter()
-                .filter(|one| text(&one["ID"]).starts_with(prefix))
-                .collect(),
+            Some(prefix) => all.iter().filter(|one| one.id.starts_with(prefix)).collect(),
             None => api::current(all),
         }
     }
 
     /// Returns the chosen tasks of an allocation, each with its state.
-    pub fn tasks_in<'v>(&self, allocation: &'v Value) -> Vec<(&'v String, &'v Value)> {
-        let group = text(&allocation["TaskGroup"]);
-        fields(&allocation["TaskStates"])
-            .filter(|(task, _)| self.has(group, task))
+    pub fn tasks_in<'v>(&self, allocation: &'v Allocation) -> Vec<(&'v String, &'v TaskState)> {
+        allocation
+            .task_states
+            .iter()
+            .filter(|(task, _)| self.has(&allocation.task_group, task))
             .collect()
     }
 }
@@ -114,12 +111,11 @@ pub fn selecting_flags(group: &str, task: &str) -> String {
     format!("--group {} -c {}", shell_word(group), shell_word(task))
 }
 
-fn tasks_of(job: &Value) -> impl Iterator<Item = DeclaredTask<'_>> {
-    let groups = items(&job["TaskGroups"]).iter();
-    groups.flat_map(|group| {
-        items(&group["Tasks"]).iter().map(move |task| DeclaredTask {
+fn tasks_of(job: &Job) -> impl Iterator<Item = DeclaredTask<'_>> {
+    job.task_groups.iter().flat_map(|group| {
+        group.tasks.iter().map(move |task| DeclaredTask {
             group,
-            name: text(&task["Name"]),
+            name: &task.name,
         })
     })
 }
