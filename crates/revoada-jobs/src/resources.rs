@@ -9,11 +9,12 @@ use std::io;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use revoada_core::access::{AccessRequest, AccessSubject, AccessVerb, GROUP, HOST_ACCESS, OPERATOR};
+use revoada_core::access::{AccessRequest, AccessSubject, AccessVerb, GROUP, HOST_ACCESS};
 use revoada_core::resource::{KindSelector, Resource, ResourceRef};
 use revoada_core::versions::{Authorship, RecordedVersion};
 use revoada_jobspec::{JobTarget, PodJob, ReferencedDocuments, admit_job, host_options, job_of_resource, runs_kind};
 use revoada_scheduler::JobResource;
+use revoada_store::access::AccessControl;
 use revoada_store::versions::ResourceVersions;
 use revoada_store::{
     ApplyRequest, ApplyResult, BackendHealth, Capabilities, DeleteResult, LazyResource, ListRequest, ReadOptions,
@@ -46,10 +47,11 @@ struct RunningVersions {
 
 #[async_trait]
 impl ResourceVersions for RunningVersions {
-    fn backend_of(&self, author: &Arc<str>) -> Arc<dyn StoreBackend> {
+    fn backend_of(&self, author: &Arc<str>, subject: AccessSubject<'_>) -> Arc<dyn StoreBackend> {
         Arc::new(RunningBackend {
-            inner: self.versions.backend_of(author),
+            inner: self.versions.backend_of(author, subject),
             author: author.clone(),
+            host_access: HostAccess::of(subject),
             settings: self.settings.clone(),
             service: self.service.clone(),
         })
@@ -75,8 +77,44 @@ impl ResourceVersions for RunningVersions {
 struct RunningBackend {
     inner: Arc<dyn StoreBackend>,
     author: Arc<str>,
+    host_access: HostAccess,
     settings: Arc<LeaderSettings>,
     service: JobsService,
+}
+
+/// The source of a caller's permission to run work that accesses its node.
+enum HostAccess {
+    /// The caller uses the control socket, or has the operator's token.
+    Always,
+    /// The roles of this user decide.
+    ByRolesOf(String),
+}
+
+impl HostAccess {
+    fn of(subject: AccessSubject<'_>) -> Self {
+        match subject {
+            AccessSubject::Root | AccessSubject::Operator => Self::Always,
+            AccessSubject::User(user) => Self::ByRolesOf(user.to_owned()),
+        }
+    }
+
+    async fn is_granted(&self, access: &AccessControl, namespace: &str) -> Result<bool, StoreError> {
+        let Self::ByRolesOf(user) = self else {
+            return Ok(true);
+        };
+        let request = AccessRequest {
+            verb: AccessVerb::Create,
+            group: GROUP,
+            resource: HOST_ACCESS,
+            namespace,
+            name: "",
+        };
+        let state = access.newest().await?;
+        Ok(state
+            .policy()
+            .authorize(AccessSubject::User(user), &request)
+            .is_allowed())
+    }
 }
 
 fn api_version(resource: &Resource) -> &str {
@@ -136,7 +174,11 @@ impl RunningBackend {
         let job = admit_job(job, target).map_err(refused)?.job;
         let options = host_options(&job);
         let matters = !options.is_empty() || !secrets.is_empty();
-        let has_host_access = matters && self.may_reach_hosts(&job.namespace).await?;
+        let has_host_access = matters
+            && self
+                .host_access
+                .is_granted(&self.settings.access, &job.namespace)
+                .await?;
         if !options.is_empty() && !has_host_access {
             return Err(StoreError::denied(format_args!(
                 "{reference} accesses the host ({}), and {:?} may not create {HOST_ACCESS}.{GROUP} in the namespace \
@@ -182,25 +224,6 @@ impl RunningBackend {
             documents.insert(reference, content);
         }
         Ok(documents)
-    }
-
-    async fn may_reach_hosts(&self, namespace: &str) -> Result<bool, StoreError> {
-        // No user can have one of these names.
-        if matches!(&*self.author, "root" | OPERATOR) || self.author.starts_with("uid ") {
-            return Ok(true);
-        }
-        let request = AccessRequest {
-            verb: AccessVerb::Create,
-            group: GROUP,
-            resource: HOST_ACCESS,
-            namespace,
-            name: "",
-        };
-        let state = self.settings.access.newest().await?;
-        Ok(state
-            .policy()
-            .authorize(AccessSubject::User(&self.author), &request)
-            .is_allowed())
     }
 }
 
@@ -255,5 +278,34 @@ impl StoreBackend for RunningBackend {
 
     async fn health(&self) -> BackendHealth {
         self.inner.health().await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use revoada_store::MemoryBackend;
+    use revoada_store::access::{AuthenticatedCaller, testing};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn host_access_follows_from_how_a_caller_was_authenticated_and_not_from_its_name() {
+        let access = testing::backends(Arc::new(MemoryBackend::new())).access;
+        let operator = testing::bearer(&access, testing::OPERATOR_TOKEN).await.unwrap();
+        let editor = testing::add_user(&access, "eve", "edit", "").await.unwrap();
+        let admin = testing::add_user(&access, "ada", "admin", "").await.unwrap();
+        for (subject, expected) in [
+            (AuthenticatedCaller::local(0).subject(), true),
+            (AuthenticatedCaller::local(1000).subject(), true),
+            (operator.subject(), true),
+            (admin.subject(), true),
+            (editor.subject(), false),
+            (AccessSubject::User("root"), false),
+            (AccessSubject::User("operator"), false),
+            (AccessSubject::User("uid 1000"), false),
+        ] {
+            let granted = HostAccess::of(subject).is_granted(&access, "default").await;
+            assert_eq!(granted.unwrap(), expected, "{subject:?}");
+        }
     }
 }

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use revoada_core::access::AccessSubject;
 use revoada_core::resource::{ResourceRef, key};
 use revoada_core::timestamp::Timestamp;
 use revoada_core::versions::{Authorship, RecordedVersion};
@@ -30,8 +31,9 @@ pub fn time_of(by: &Authorship) -> String {
 /// A backend that records who changes its resources. It checks no permissions.
 #[async_trait]
 pub trait ResourceVersions: Send + Sync {
-    /// Returns the backend whose changes are recorded as those of `author`.
-    fn backend_of(&self, author: &Arc<str>) -> Arc<dyn StoreBackend>;
+    /// Returns the backend whose changes are recorded as those of `author`. `subject` is the same caller as it was
+    /// authenticated, for a backend that needs a permission beyond that for the resource.
+    fn backend_of(&self, author: &Arc<str>, subject: AccessSubject<'_>) -> Arc<dyn StoreBackend>;
 
     /// Returns the author of a resource that was read at `revision`, by the state at hand. It calls `fingerprint` only if
     /// the revision does not identify the version.
@@ -97,7 +99,7 @@ pub struct ClusterVersions {
 
 #[async_trait]
 impl ResourceVersions for ClusterVersions {
-    fn backend_of(&self, author: &Arc<str>) -> Arc<dyn StoreBackend> {
+    fn backend_of(&self, author: &Arc<str>, _: AccessSubject<'_>) -> Arc<dyn StoreBackend> {
         let author = ResourceAuthor {
             name: Arc::clone(author),
             log: Arc::clone(&self.log),

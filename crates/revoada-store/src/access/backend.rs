@@ -46,7 +46,7 @@ impl CallerBackends {
     /// Returns the resources as `caller` may use them.
     pub fn of(&self, caller: &AuthenticatedCaller) -> CallerBackend {
         let guarded = Arc::new(GuardedBackend {
-            inner: self.versions.backend_of(caller.user()),
+            inner: self.versions.backend_of(caller.user(), caller.subject()),
             access: self.access.clone(),
             caller: caller.clone(),
         });

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use async_trait::async_trait;
-use revoada_core::access::{AccessKind, AccessObject, BindingSpec, TokenSpec, UserSpec, token_digest};
+use revoada_core::access::{AccessKind, AccessObject, AccessSubject, BindingSpec, TokenSpec, UserSpec, token_digest};
 use revoada_core::{Digest, FeatureLevel};
 
 use super::{
@@ -62,7 +62,7 @@ impl AccessSurroundings for TestNode {
 struct WithoutVersions(Arc<dyn StoreBackend>);
 
 impl ResourceVersions for WithoutVersions {
-    fn backend_of(&self, _: &Arc<str>) -> Arc<dyn StoreBackend> {
+    fn backend_of(&self, _: &Arc<str>, _: AccessSubject<'_>) -> Arc<dyn StoreBackend> {
         Arc::clone(&self.0)
     }
 }
