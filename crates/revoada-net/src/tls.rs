@@ -161,11 +161,9 @@ pub fn certificates_in(pem: &str) -> Result<Vec<CertificateDer<'static>>, TlsErr
     Ok(certificates)
 }
 
-/// Returns the common name of a certificate's subject.
+/// Returns the common name of a certificate's subject, the last one if there are several.
 pub fn common_name(shown: &CertificateDer<'_>) -> Option<String> {
-    certificate::CertificateFields::read(&readable(shown))
-        .ok()?
-        .common_name()
+    certificate::common_name(&readable(shown))
 }
 
 /// Returns the SHA-256 of a certificate, in lower-case hex.

@@ -8,7 +8,7 @@ use rustls::CertificateError;
 use rustls::pki_types::{
     AlgorithmIdentifier, CertificateDer, InvalidSignature, SignatureVerificationAlgorithm, UnixTime,
 };
-use x509_cert::der::asn1::{AnyRef, ObjectIdentifier};
+use x509_cert::der::asn1::{AnyRef, BmpString, ObjectIdentifier};
 use x509_cert::der::oid::AssociatedOid;
 use x509_cert::der::oid::db::rfc4519::COMMON_NAME;
 use x509_cert::der::oid::db::rfc5280::ANY_EXTENDED_KEY_USAGE;
@@ -16,7 +16,6 @@ use x509_cert::der::{self, Decode, Encode, Reader as _, SliceReader, Tag, Tagged
 use x509_cert::ext::Extension;
 use x509_cert::ext::pkix::name::GeneralName;
 use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage, KeyUsage, SubjectAltName};
-use x509_cert::name::Name;
 use x509_cert::time::Time;
 
 /// The field `version` of a certificate of version 3 (RFC 5280 §4.1.2.1). Version 1 omits it.
@@ -106,7 +105,6 @@ pub(super) struct CertificateFields<'a> {
     /// The encoded serial number.
     pub serial: &'a [u8],
     validity: &'a [u8],
-    subject: &'a [u8],
     extensions: Vec<Extension>,
 }
 
@@ -123,7 +121,7 @@ impl<'a> CertificateFields<'a> {
         if !is_version_1 {
             fields.remove(0);
         }
-        let [serial, _, _, validity, subject, _, rest @ ..] = &*fields else {
+        let [serial, _, _, validity, _, _, rest @ ..] = &*fields else {
             return Err(invalid());
         };
         // The extensions are the last field. The two optional ones before them identify nobody today.
@@ -135,7 +133,6 @@ impl<'a> CertificateFields<'a> {
             is_version_1,
             serial,
             validity,
-            subject,
             extensions,
         })
     }
@@ -192,11 +189,72 @@ impl<'a> CertificateFields<'a> {
             _ => false,
         })
     }
+}
 
-    /// Returns the common name of the subject, the last one if there are several.
-    pub fn common_name(&self) -> Option<String> {
-        let subject = Name::from_der(self.subject).ok()?;
-        let name = subject.iter().filter(|attribute| attribute.oid == COMMON_NAME).last()?;
-        String::from_utf8(name.value.value().to_vec()).ok()
+/// Returns the common name of the subject of a certificate that [`readable`] returned: as in Go, the last one.
+///
+/// It decodes nothing else. `x509_cert::Certificate` refuses some certificates that the verifier accepts, such as those with a
+/// long serial number or an attribute of a rare type.
+pub(super) fn common_name(certificate: &[u8]) -> Option<String> {
+    let signed = *elements(certificate).ok()?.first()?;
+    let [_version, _serial, _algorithm, _issuer, _validity, subject, ..] = elements(signed).ok()?[..] else {
+        return None;
+    };
+    let mut last = None;
+    for set in Vec::<AnyRef<'_>>::from_der(subject).ok()? {
+        let mut attributes = SliceReader::new(set.value()).ok()?;
+        while !attributes.is_finished() {
+            let mut attribute = SliceReader::new(AnyRef::decode(&mut attributes).ok()?.value()).ok()?;
+            if ObjectIdentifier::decode(&mut attribute) == Ok(COMMON_NAME) {
+                last = Some(AnyRef::decode(&mut attribute).ok()?);
+            }
+        }
+    }
+    let name = last?;
+    match name.tag() {
+        Tag::Utf8String | Tag::PrintableString | Tag::TeletexString | Tag::Ia5String => {
+            String::from_utf8(name.value().to_vec()).ok()
+        }
+        Tag::BmpString => Some(name.decode_as::<BmpString>().ok()?.to_string()),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ORGANIZATION: u8 = 10;
+    const NAME: u8 = 3;
+
+    /// Returns the common name of a certificate whose subject has these attributes: each an arc below 2.5.4, a tag and a value.
+    fn name_among(attributes: &[(u8, u8, &[u8])]) -> Option<String> {
+        let set = |(arc, tag, value): &(u8, u8, &[u8])| {
+            let attribute = sequence(&[&[6, 3, 0x55, 4, *arc], &[*tag, value.len() as u8], value]).unwrap();
+            AnyRef::new(Tag::Set, &attribute).unwrap().to_der().unwrap()
+        };
+        let subject = sequence(&[&attributes.iter().flat_map(set).collect::<Vec<u8>>()]).unwrap();
+        let issuer = sequence(&[&set(&(NAME, 0x0c, b"the issuer"))]).unwrap();
+        let (serial, empty) = ([&[2, 30][..], &[1; 30]].concat(), sequence(&[]).unwrap());
+        let version_1 = sequence(&[&serial, &empty, &issuer, &empty, &subject, &empty]).unwrap();
+        common_name(&readable(&sequence(&[&version_1, &empty]).unwrap().into()))
+    }
+
+    #[test]
+    fn the_common_name_is_the_last_one_of_the_subject_whatever_else_that_has() {
+        let universal_string = (ORGANIZATION, 0x1c, &b"\0\0\0a"[..]);
+        let names = [(NAME, 0x0c, &b"root"[..]), (NAME, 0x13, b"eve"), universal_string];
+        assert_eq!(name_among(&names).as_deref(), Some("eve"));
+        assert_eq!(name_among(&[(ORGANIZATION, 0x0c, b"root")]), None);
+    }
+
+    #[test]
+    fn a_common_name_is_decoded_by_its_type() {
+        assert_eq!(name_among(&[(NAME, 0x1e, b"\0e\0v\0e")]).as_deref(), Some("eve"));
+        assert_eq!(
+            name_among(&[(NAME, 0x1e, b"root")]).as_deref(),
+            Some("\u{726f}\u{6f74}")
+        );
+        assert_eq!(name_among(&[(NAME, 0x0c, b"root"), (NAME, 0x04, b"root")]), None);
     }
 }

@@ -21,7 +21,7 @@ use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, OtherEr
 use x509_cert::der::asn1::ObjectIdentifier;
 use x509_cert::der::oid::db::rfc5280::{ID_KP_CLIENT_AUTH, ID_KP_SERVER_AUTH};
 
-use super::certificate::{CertificateFields, readable, revoked_serials};
+use super::certificate::{CertificateFields, common_name, readable, revoked_serials};
 
 /// Names of which the certificate of the other side must have one.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -53,7 +53,7 @@ impl AllowedNames {
         let is_allowed = match self {
             Self::Any => true,
             Self::CommonNames(names) => {
-                let name = CertificateFields::read(certificate)?.common_name();
+                let name = common_name(certificate);
                 name.is_some_and(|name| names.contains(&name))
             }
             Self::Hostnames(names) => {
