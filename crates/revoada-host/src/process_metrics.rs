@@ -1,12 +1,44 @@
 //! The metrics that Prometheus' client libraries export about every process, read from proc(5).
 
-use std::fmt::Write as _;
-use std::fs;
+use std::{fmt, fs};
 
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::DescriptorEncoder;
+use prometheus_client::encoding::text::encode_registry;
+use prometheus_client::metrics::MetricType;
+use prometheus_client::registry::Registry;
 use revoada_net::process_stat::ProcessStat;
 
-/// Returns the metrics `process_*` in Prometheus' text format, without those that cannot be read.
+/// Returns the metrics `process_*` in Prometheus' text format, without those that cannot be read. The text has no end
+/// marker, so more metrics can follow.
 pub(crate) fn text() -> String {
+    let mut registry = Registry::default();
+    registry.register_collector(Box::new(ProcessMetrics));
+    let mut text = String::new();
+    encode_registry(&mut text, &registry).expect("writing numbers to a string does not fail");
+    text
+}
+
+#[derive(Debug)]
+struct ProcessMetrics;
+
+impl Collector for ProcessMetrics {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        for (name, value) in measure() {
+            let (kind, help) = describe(name);
+            // `encode_counter` would add `_total` to the sample alone, which only OpenMetrics' parsers understand.
+            let mut sample = encoder.encode_descriptor(name, help, None, kind)?;
+            if value as i64 as f64 == value {
+                sample.encode_gauge(&(value as i64))?;
+            } else {
+                sample.encode_gauge(&value)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn measure() -> Vec<(&'static str, f64)> {
     let read = |file: &str| fs::read_to_string(format!("/proc/{file}")).ok();
     let open_fds = fs::read_dir("/proc/self/fd").ok().map(Iterator::count);
     let mut metrics = Vec::new();
@@ -24,21 +56,19 @@ pub(crate) fn text() -> String {
     }
     // Reading the folder opens it.
     metrics.extend(open_fds.map(|count| ("process_open_fds", count.saturating_sub(1) as f64)));
-    let mut text = String::new();
-    for (name, value) in metrics {
-        let (kind, help) = match name {
-            "process_cpu_seconds_total" => ("counter", "Total user and system CPU time, in seconds"),
-            "process_start_time_seconds" => ("gauge", "Start time of the process since 1970, in seconds"),
-            "process_resident_memory_bytes" => ("gauge", "Resident memory, in bytes"),
-            "process_virtual_memory_bytes" => ("gauge", "Virtual memory, in bytes"),
-            "process_virtual_memory_max_bytes" => ("gauge", "Maximum of virtual memory, in bytes"),
-            "process_max_fds" => ("gauge", "Maximum number of open file descriptors"),
-            _ => ("gauge", "Number of open file descriptors"),
-        };
-        // Writing to a string does not fail.
-        writeln!(text, "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}").unwrap_or_default();
+    metrics
+}
+
+fn describe(name: &str) -> (MetricType, &'static str) {
+    match name {
+        "process_cpu_seconds_total" => (MetricType::Counter, "Total user and system CPU time, in seconds"),
+        "process_start_time_seconds" => (MetricType::Gauge, "Start time of the process since 1970, in seconds"),
+        "process_resident_memory_bytes" => (MetricType::Gauge, "Resident memory, in bytes"),
+        "process_virtual_memory_bytes" => (MetricType::Gauge, "Virtual memory, in bytes"),
+        "process_virtual_memory_max_bytes" => (MetricType::Gauge, "Maximum of virtual memory, in bytes"),
+        "process_max_fds" => (MetricType::Gauge, "Maximum number of open file descriptors"),
+        _ => (MetricType::Gauge, "Number of open file descriptors"),
     }
-    text
 }
 
 /// Returns the metrics of `/proc/self/stat`. `boot` is `/proc/stat`, which has the time of the boot.
@@ -107,6 +137,16 @@ mod tests {
                 ("process_virtual_memory_max_bytes", u64::MAX as f64)
             ]
         );
-        assert_eq!(text().matches("# TYPE process_").count(), 7);
+    }
+
+    #[test]
+    fn each_sample_has_the_name_of_its_type_line_and_no_end_marker_follows() {
+        let text = text();
+        assert_eq!(text.matches("# TYPE process_").count(), 7);
+        assert!(
+            text.contains("# TYPE process_cpu_seconds_total counter\nprocess_cpu_seconds_total "),
+            "{text}"
+        );
+        assert!(!text.contains("# EOF"), "{text}");
     }
 }

@@ -6,7 +6,6 @@
 //! have a meaning here are exported. Rejected: zeros for the others. An alert on a metric that never
 //! changes is worse than one that reports the metric as missing.
 
-use std::fmt::Write as _;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,13 +15,15 @@ use std::time::Duration;
 use axum::http::{HeaderMap, HeaderName, Response};
 use bytes::Bytes;
 use hyper::body::{Body as HttpBody, Frame, SizeHint};
-use revoada_store::{DoublingHistogram, GroupMetrics, PeerMetrics};
+use prometheus_client::metrics::MetricType;
+use revoada_store::{GroupMetrics, PeerMetrics};
 use tokio::time::Instant;
 use tonic::Status;
 use tonic::body::Body;
 
 use super::EtcdFace;
 use super::http::{CLUSTER_VERSION, SERVED_AS};
+use super::metrics_text::{MetricLabels, MetricSample, MetricsText};
 
 /// The type of a method, named as in the interceptor.
 #[derive(Clone, Copy, PartialEq)]
@@ -247,79 +248,10 @@ impl HttpBody for CountedBody {
     }
 }
 
-/// Writes Prometheus' text format.
-#[derive(Default)]
-struct PrometheusText(String);
-
-impl PrometheusText {
-    fn family(&mut self, name: &str, kind: &str, help: &str) {
-        self.line(format_args!("# HELP {name} {help}\n# TYPE {name} {kind}"));
-    }
-
-    fn line(&mut self, line: std::fmt::Arguments<'_>) {
-        // Writing to a string does not fail.
-        writeln!(self.0, "{line}").unwrap_or_default();
-    }
-
-    fn gauge(&mut self, name: &str, help: &str, value: u64) {
-        self.family(name, "gauge", help);
-        self.line(format_args!("{name} {value}"));
-    }
-
-    fn counter(&mut self, name: &str, help: &str, value: u64) {
-        self.family(name, "counter", help);
-        self.line(format_args!("{name} {value}"));
-    }
-
-    /// Writes the samples of a histogram. `counts` has one more class than there are limits.
-    fn histogram(
-        &mut self,
-        name: &str,
-        labels: &str,
-        limits: impl Iterator<Item = Duration>,
-        counts: &[u64],
-        total: Duration,
-    ) {
-        let separator = if labels.is_empty() { "" } else { "," };
-        let mut below = 0;
-        for (limit, count) in limits.zip(counts) {
-            below += count;
-            self.line(format_args!(
-                "{name}_bucket{{{labels}{separator}le=\"{}\"}} {below}",
-                limit.as_secs_f64()
-            ));
-        }
-        let all: u64 = counts.iter().sum();
-        self.line(format_args!("{name}_bucket{{{labels}{separator}le=\"+Inf\"}} {all}"));
-        let labels = match labels {
-            "" => String::new(),
-            labels => format!("{{{labels}}}"),
-        };
-        self.line(format_args!("{name}_sum{labels} {}", total.as_secs_f64()));
-        self.line(format_args!("{name}_count{labels} {all}"));
-    }
-
-    fn doubling<const FIRST_US: u64, const CLASSES: usize>(
-        &mut self,
-        name: &str,
-        labels: &str,
-        times: &DoublingHistogram<FIRST_US, CLASSES>,
-    ) {
-        let limits = DoublingHistogram::<FIRST_US, CLASSES>::limits();
-        self.histogram(name, labels, limits, &times.counts, times.total);
-    }
-
-    /// Writes a gauge that is always 1 and carries its value in a label.
-    fn info_gauge(&mut self, name: &str, help: &str, label: &str, value: &str) {
-        self.family(name, "gauge", help);
-        self.line(format_args!("{name}{{{label}=\"{value}\"}} 1"));
-    }
-}
-
 impl EtcdFace {
     /// Returns all metrics with etcd's names.
     pub(super) fn render_metrics(&self) -> String {
-        let mut text = PrometheusText::default();
+        let mut text = MetricsText::default();
         let standing = self.group.standing();
         let metrics = self.group.figures();
         let flag = u64::from;
@@ -388,10 +320,10 @@ impl EtcdFace {
         disk_metrics(&mut text, &metrics);
         network_metrics(&mut text, &metrics);
         self.calls.write_metrics(&mut text);
-        text.0
+        text.finish()
     }
 
-    fn keyspace_metrics(&self, text: &mut PrometheusText) {
+    fn keyspace_metrics(&self, text: &mut MetricsText) {
         let sizes = self.at_hand(super::maintenance::sizes);
         let name = "etcd_mvcc_db_total_size_in_bytes";
         text.gauge(
@@ -415,31 +347,32 @@ impl EtcdFace {
 }
 
 /// Writes the histograms of the log's sync times.
-fn disk_metrics(text: &mut PrometheusText, metrics: &GroupMetrics) {
-    let name = "etcd_disk_wal_fsync_duration_seconds";
-    text.family(
-        name,
-        "histogram",
+fn disk_metrics(text: &mut MetricsText, metrics: &GroupMetrics) {
+    let mut syncs = |name, help| {
+        text.family(
+            name,
+            MetricType::Histogram,
+            help,
+            [(Vec::new(), (&metrics.syncs).into())],
+        )
+    };
+    syncs(
+        "etcd_disk_wal_fsync_duration_seconds",
         "The time until a write of the log is durable, in seconds",
     );
-    text.doubling(name, "", &metrics.syncs);
     // etcd commits changes to its log, and later to its database. Here the log is the only place.
-    let name = "etcd_disk_backend_commit_duration_seconds";
-    text.family(
-        name,
-        "histogram",
+    syncs(
+        "etcd_disk_backend_commit_duration_seconds",
         "The time until changes are committed to disk, in seconds: that of the log",
     );
-    text.doubling(name, "", &metrics.syncs);
 }
 
 /// Writes the metrics of the connections to other members and to clients.
-fn network_metrics(text: &mut PrometheusText, metrics: &GroupMetrics) {
-    let mut counters = |name: &str, help: &str, label: &str, count: fn(&PeerMetrics) -> u64| {
-        text.family(name, "counter", help);
-        for peer in &metrics.peers {
-            text.line(format_args!("{name}{{{label}=\"{:x}\"}} {}", peer.member, count(peer)));
-        }
+fn network_metrics(text: &mut MetricsText, metrics: &GroupMetrics) {
+    let member = |label, peer: &PeerMetrics| vec![(label, format!("{:x}", peer.member))];
+    let mut counters = |name, help, label, count: fn(&PeerMetrics) -> u64| {
+        let sample = |peer| (member(label, peer), MetricSample::Number(count(peer)));
+        text.family(name, MetricType::Counter, help, metrics.peers.iter().map(sample));
     };
     counters(
         "etcd_network_peer_sent_failures_total",
@@ -459,15 +392,15 @@ fn network_metrics(text: &mut PrometheusText, metrics: &GroupMetrics) {
         "From",
         |peer| peer.bytes.received,
     );
-    let name = "etcd_network_peer_round_trip_time_seconds";
     text.family(
-        name,
-        "histogram",
+        "etcd_network_peer_round_trip_time_seconds",
+        MetricType::Histogram,
         "The time until another member answers a probe, in seconds",
+        metrics
+            .peers
+            .iter()
+            .map(|peer| (member("To", peer), (&peer.round_trips).into())),
     );
-    for peer in &metrics.peers {
-        text.doubling(name, &format!("To=\"{:x}\"", peer.member), &peer.round_trips);
-    }
     let clients = metrics.client_bytes;
     text.counter(
         "etcd_network_client_grpc_received_bytes_total",
@@ -481,48 +414,43 @@ fn network_metrics(text: &mut PrometheusText, metrics: &GroupMetrics) {
     );
 }
 
+fn method_labels(path: &str, kind: MethodKind) -> MetricLabels {
+    let (service, method) = path.trim_start_matches('/').split_once('/').unwrap_or((path, ""));
+    let kind = match kind {
+        MethodKind::Unary | MethodKind::Proposal => "unary",
+        MethodKind::Server => "server_stream",
+        MethodKind::Both => "bidi_stream",
+    };
+    let labels = [("grpc_method", method), ("grpc_service", service), ("grpc_type", kind)];
+    labels.map(|(label, value)| (label, value.to_owned())).into()
+}
+
 impl CallCounters {
-    fn write_metrics(&self, text: &mut PrometheusText) {
-        let labels = |(path, kind): (&'static str, MethodKind)| {
-            let (service, method) = path.trim_start_matches('/').split_once('/').unwrap_or((path, ""));
-            let kind = match kind {
-                MethodKind::Unary | MethodKind::Proposal => "unary",
-                MethodKind::Server => "server_stream",
-                MethodKind::Both => "bidi_stream",
-            };
-            format!("grpc_method=\"{method}\",grpc_service=\"{service}\",grpc_type=\"{kind}\"")
-        };
-        let started = "grpc_server_started_total";
-        text.family(started, "counter", "The number of calls started");
-        for (named, method) in METHODS.iter().zip(&self.methods) {
-            let count = method.started.load(Ordering::Relaxed);
-            if count > 0 {
-                text.line(format_args!("{started}{{{}}} {count}", labels(*named)));
+    /// Writes the metrics of the methods that were called.
+    fn write_metrics(&self, text: &mut MetricsText) {
+        let (mut started, mut handled, mut durations) = (Vec::new(), Vec::new(), Vec::new());
+        let load = |count: &AtomicU64| count.load(Ordering::Relaxed);
+        let methods = METHODS.iter().zip(&self.methods);
+        for ((path, kind), method) in methods.filter(|(_, method)| load(&method.started) > 0) {
+            let labels = method_labels(path, *kind);
+            started.push((labels.clone(), MetricSample::Number(load(&method.started))));
+            for (code, count) in CODES.iter().zip(&method.handled).filter(|(_, count)| load(count) > 0) {
+                let labels = [vec![("grpc_code", (*code).to_owned())], labels.clone()].concat();
+                handled.push((labels, MetricSample::Number(load(count))));
             }
-        }
-        let handled = "grpc_server_handled_total";
-        text.family(handled, "counter", "The number of calls answered, refused or cancelled");
-        for (named, method) in METHODS.iter().zip(&self.methods) {
-            for (code, count) in CODES.iter().zip(&method.handled) {
-                let count = count.load(Ordering::Relaxed);
-                if count > 0 {
-                    text.line(format_args!(
-                        "{handled}{{grpc_code=\"{code}\",{}}} {count}",
-                        labels(*named)
-                    ));
-                }
-            }
-        }
-        let handling = "grpc_server_handling_seconds";
-        text.family(handling, "histogram", "The duration of calls, in seconds");
-        for (named, method) in METHODS.iter().zip(&self.methods) {
-            let counts = method.durations.each_ref().map(|count| count.load(Ordering::Relaxed));
+            let counts: Vec<u64> = method.durations.iter().map(load).collect();
             if counts.iter().any(|count| *count > 0) {
-                let limits = HANDLING_MS.iter().map(|limit| Duration::from_millis(*limit));
-                let total = Duration::from_micros(method.micros.load(Ordering::Relaxed));
-                text.histogram(handling, &labels(*named), limits, &counts, total);
+                let limits = HANDLING_MS.map(Duration::from_millis).into();
+                let total = Duration::from_micros(load(&method.micros));
+                durations.push((labels, MetricSample::Durations { limits, counts, total }));
             }
         }
+        let help = "The number of calls started";
+        text.family("grpc_server_started_total", MetricType::Counter, help, started);
+        let help = "The number of calls answered, refused or cancelled";
+        text.family("grpc_server_handled_total", MetricType::Counter, help, handled);
+        let help = "The duration of calls, in seconds";
+        text.family("grpc_server_handling_seconds", MetricType::Histogram, help, durations);
     }
 }
 

@@ -34,6 +34,7 @@ mod lease;
 mod lock;
 mod maintenance;
 mod metrics;
+mod metrics_text;
 mod options;
 mod queue;
 mod record;

@@ -61,7 +61,7 @@ async fn calls_are_counted_with_their_duration_and_streams_when_they_end() {
     for labels in [put, renew] {
         for sample in [
             format!("grpc_server_handled_total{{grpc_code=\"OK\",{labels}}} 1"),
-            format!("grpc_server_handling_seconds_bucket{{{labels},le=\"10\"}} 1"),
+            format!("grpc_server_handling_seconds_bucket{{le=\"10\",{labels}}} 1"),
             format!("grpc_server_handling_seconds_count{{{labels}}} 1"),
         ] {
             assert_eq!(count(&metrics, &sample), 1, "{sample} in {metrics}");
