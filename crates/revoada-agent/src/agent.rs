@@ -26,6 +26,9 @@ use crate::allocation::{AgentShared, AllocationRunner, StoredAllocation};
 use crate::checks::CheckResult;
 use crate::containers::ContainerDrivers;
 use crate::driver::RunningTask;
+use crate::hooks::network::{self, NetworkHook};
+use crate::hooks::volumes::VolumeHook;
+use crate::hooks::{AllocationHook, HookList};
 use crate::settings::AgentSettings;
 use crate::supervisor::halt;
 use crate::supervisor::protocol::LeaseDeadlines;
@@ -105,10 +108,11 @@ fn state_without_runner(allocation: &Allocation) -> Option<AllocationState> {
 
 impl NodeAgent {
     /// Detects the drivers, and adopts the tasks that still run. It starts no task before the first assignment.
+    /// `hooks` are those of other subsystems, which prepare after the network and the volumes.
     ///
     /// # Errors
     /// The folder cannot be created.
-    pub async fn start(settings: AgentSettings) -> io::Result<Self> {
+    pub async fn start(settings: AgentSettings, hooks: Vec<Arc<dyn AllocationHook>>) -> io::Result<Self> {
         let settings = Arc::new(settings);
         let own = Arc::clone(&settings);
         let found = task::blocking(move || {
@@ -119,8 +123,14 @@ impl NodeAgent {
         });
         let (stored, machine) = found.await?;
         let assignment = watch::Sender::default();
+        let containers = ContainerDrivers::new(Arc::clone(&settings));
+        let own_hooks: [Arc<dyn AllocationHook>; _] = [
+            Arc::new(NetworkHook::new(&containers, assignment.subscribe())),
+            Arc::new(VolumeHook),
+        ];
         let shared = Arc::new(AgentShared {
-            containers: ContainerDrivers::new(Arc::clone(&settings), assignment.subscribe()),
+            containers,
+            hooks: HookList(own_hooks.into_iter().chain(hooks).collect()),
             settings,
             assignment,
             fingerprint: watch::Sender::new(machine),
@@ -364,6 +374,6 @@ impl NodeAgent {
     /// Connects to a port inside an allocation's network, for a peer.
     pub(crate) async fn connect(&self, id: WorkId, port: u16) -> io::Result<Box<dyn ByteStream>> {
         let allocation = self.allocation(id).ok_or(io::ErrorKind::NotFound)?;
-        self.shared.containers.connect(&allocation, port).await
+        network::connect(&allocation, port).await
     }
 }

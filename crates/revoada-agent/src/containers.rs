@@ -4,54 +4,45 @@
 //! task's supervisor runs and which has the container's output and exit code. Rejected: a single `run`, whose refusals
 //! would land in the task's log instead of its events.
 
-mod arguments;
+pub(crate) mod arguments;
 mod credentials;
-mod engine;
+pub(crate) mod engine;
 mod environment;
-mod forward;
-mod holder;
-mod identity;
-mod images;
-mod mounts;
-mod names;
-mod network;
-mod nftables;
-mod options;
+pub(crate) mod identity;
+pub(crate) mod images;
+pub(crate) mod mounts;
+pub(crate) mod options;
+mod ports;
 mod private_images;
 mod pulls;
 mod sources;
 #[cfg(test)]
 mod tests;
 mod usage;
-mod volumes;
 
 use std::collections::BTreeMap;
-use std::ffi::OsString;
 use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::future::BoxFuture;
-use parking_lot::Mutex;
 use revoada_net::backoff::Backoff;
-use revoada_net::byte_stream::ByteStream;
-use revoada_scheduler::{AllocatedPort, DriverHealth, NodeAssignment, StringMap, WorkId};
+use revoada_scheduler::{AllocatedPort, DriverHealth, StringMap};
 use rustix::fs::Mode;
 use rustix::io::Errno;
-use tokio::sync::{OnceCell, watch};
+use tokio::sync::OnceCell;
 
 use self::engine::{CHANGE_TIME, EngineCallError, EngineClient};
 use self::environment::EngineVariables;
-use self::network::SharedNetwork;
 use self::options::ContainerOptions;
 use self::pulls::ImagePulls;
 use crate::driver::{
-    CommandLine, ContainerControl, RunningTask, TaskDriver, TaskLaunch, TaskProgress, TaskSetupError, TaskUsage,
+    AllocationResources, CommandLine, ContainerControl, RunningTask, TaskDriver, TaskLaunch, TaskProgress,
+    TaskSetupError, TaskUsage, WantedVolume,
 };
 use crate::settings::AgentSettings;
 use crate::task::{AllocationContext, TaskContext};
@@ -65,17 +56,14 @@ const PROCESS_FILE: &str = "process";
 /// The named pipe there that is the input of an interactive container.
 const INPUT_FILE: &str = "input";
 
-/// The drivers `docker` and `podman` of a node, and the networks of its allocations.
+/// The drivers `docker` and `podman` of a node.
 pub(crate) struct ContainerDrivers {
-    own: Weak<Self>,
     settings: Arc<AgentSettings>,
-    assignment: watch::Receiver<Arc<NodeAssignment>>,
     /// The environment of the engine's command.
     env: StringMap,
     /// The first engine that answers stays, because it has the containers.
     engine: OnceCell<Arc<EngineClient>>,
     pulls: ImagePulls,
-    networks: Mutex<BTreeMap<WorkId, Arc<SharedNetwork>>>,
 }
 
 /// The result of a check of the engine.
@@ -89,23 +77,16 @@ pub(crate) struct EngineFingerprint {
 
 impl ContainerDrivers {
     /// Makes them, without asking the engine.
-    pub fn new(settings: Arc<AgentSettings>, assignment: watch::Receiver<Arc<NodeAssignment>>) -> Arc<Self> {
-        Self::with_environment(settings, assignment, engine::inherited_environment())
+    pub fn new(settings: Arc<AgentSettings>) -> Arc<Self> {
+        Self::with_environment(settings, engine::inherited_environment())
     }
 
-    fn with_environment(
-        settings: Arc<AgentSettings>,
-        assignment: watch::Receiver<Arc<NodeAssignment>>,
-        env: StringMap,
-    ) -> Arc<Self> {
-        Arc::new_cyclic(|own| Self {
-            own: own.clone(),
+    fn with_environment(settings: Arc<AgentSettings>, env: StringMap) -> Arc<Self> {
+        Arc::new(Self {
             settings,
-            assignment,
             env,
             engine: OnceCell::new(),
             pulls: ImagePulls::default(),
-            networks: Mutex::default(),
         })
     }
 
@@ -118,7 +99,8 @@ impl ContainerDrivers {
         self.engine.get_or_try_init(finding).await
     }
 
-    async fn engine(&self) -> Result<Arc<EngineClient>, TaskSetupError> {
+    /// Returns the engine, for a task.
+    pub async fn engine(&self) -> Result<Arc<EngineClient>, TaskSetupError> {
         self.find_engine().await.cloned().map_err(|reason| {
             let reason = reason.as_deref().unwrap_or("install podman or docker");
             recoverable(format!("No container engine is available on this node: {reason}"))
@@ -165,32 +147,10 @@ impl ContainerDrivers {
         Arc::clone(self) as _
     }
 
-    fn network(&self, of: &AllocationContext) -> Arc<SharedNetwork> {
-        let mut networks = self.networks.lock();
-        let network = networks.entry(of.allocation.id);
-        Arc::clone(network.or_insert_with(|| Arc::new(SharedNetwork::new(of))))
-    }
-
-    /// Keeps an allocation's way to the other groups of its job, and publishes the ports on which it listens. Runs from the
-    /// allocation's start or adoption until it is dropped.
-    pub async fn keep_network(&self, allocation: Arc<AllocationContext>, listening: watch::Sender<Vec<u16>>) {
-        match self.own.upgrade().filter(|_| network::is_shared(&allocation)) {
-            Some(drivers) => Box::pin(self.network(&allocation).keep(&drivers, &allocation, &listening)).await,
-            None => std::future::pending().await,
-        }
-    }
-
-    /// Connects to a port inside an allocation's network.
-    pub async fn connect(&self, allocation: &AllocationContext, port: u16) -> io::Result<Box<dyn ByteStream>> {
-        forward::connect_inside(&network::socket_of(allocation), port).await
-    }
-
-    /// Deletes what the engine has of an allocation whose tasks have ended, except named volumes.
+    /// Deletes the containers of an allocation whose tasks have ended.
     pub async fn release(&self, allocation: &AllocationContext) {
-        self.networks.lock().remove(&allocation.allocation.id);
-        let (files, socket) = (allocation_files(allocation), network::socket_of(allocation));
+        let files = allocation_files(allocation);
         let has_containers = blocking(move || {
-            drop(std::fs::remove_file(socket));
             let tasks = std::fs::read_dir(files).map_err(unwritable)?;
             tasks.flatten().for_each(|task| mounts::unpin(&task.path()));
             Ok(())
@@ -228,7 +188,12 @@ impl TaskDriver for ContainerDrivers {
         true
     }
 
-    async fn prepare(&self, task: &TaskContext, progress: TaskProgress<'_>) -> Result<TaskLaunch, TaskSetupError> {
+    async fn prepare(
+        &self,
+        task: &TaskContext,
+        resources: &AllocationResources,
+        progress: TaskProgress<'_>,
+    ) -> Result<TaskLaunch, TaskSetupError> {
         let engine = self.engine().await?;
         let mut flags = arguments::container_flags(task, &engine).map_err(invalid)?;
         if let Some(message) = crate::cgroups::unenforced(&arguments::lacking_controllers(task, &engine)) {
@@ -251,14 +216,23 @@ impl TaskDriver for ContainerDrivers {
                  data that matters"
             ));
         }
-        let mut hosts = None;
-        if arguments::joins_group(task).map_err(invalid)? {
-            hosts = Some(Box::pin(self.network(&task.of).join(self, &engine, task)).await?);
+        let hosts = match &resources.network {
+            Some(network) if arguments::joins_group(task).map_err(invalid)? => Some(network.join(task).await?),
+            _ => None,
+        };
+        let mut volumes = BTreeMap::new();
+        if let Some(provider) = &resources.volumes {
+            let named = mounts::named_volumes(task).map_err(invalid)?.into_iter();
+            let of_image = kept.into_iter().map(WantedVolume::OfImage);
+            for volume in named.map(WantedVolume::Named).chain(of_image).collect::<Vec<_>>() {
+                let engine_name = provider.provide(task, &volume, progress).await?;
+                volumes.insert(volume, engine_name);
+            }
         }
         let (own_engine, own_task, image_id) = (Arc::clone(&engine), task.clone(), image.id);
         let command = blocking(move || {
-            mounts::add_kept(&own_task, &kept, &mut flags).map_err(invalid)?;
-            creation(&own_engine, &own_task, flags, variables, hosts, &image_id)
+            mounts::add_flags(&own_task, hosts, &volumes, &mut flags).map_err(invalid)?;
+            creation(&own_engine, &own_task, flags, variables, &image_id)
         })
         .await?;
         let name = identity::container_name(&task.of, &task.spec.name);
@@ -323,16 +297,14 @@ fn begin_files(engine: &EngineClient, task: &TaskContext) -> io::Result<()> {
     engine.record(&task.of.settings.folder)
 }
 
-/// Returns the command that creates a task's container, and prepares its mounts and its environment. It blocks.
+/// Returns the command that creates a task's container, and writes its environment. It blocks.
 fn creation(
     engine: &EngineClient,
     task: &TaskContext,
     mut flags: arguments::EngineFlags,
     variables: EngineVariables,
-    hosts: Option<PathBuf>,
     image_id: &str,
 ) -> Result<CommandLine, TaskSetupError> {
-    mounts::add_flags(task, hosts, &mut flags).map_err(invalid)?;
     let program = arguments::program_arguments(ContainerOptions(&task.spec.config), image_id, engine.is_podman);
     let program = program.map_err(invalid)?;
     let file = task_files(task).join(ENV_FILE);
@@ -368,16 +340,16 @@ fn attachment(engine: &EngineClient, task: &TaskContext, id: &str) -> Result<Com
 
 /// Runs a command that creates a container with these published ports, and returns its id. A container that a crash has left
 /// with this name is deleted.
-async fn create(
+pub(crate) async fn create(
     engine: &EngineClient,
     command: &CommandLine,
     name: &str,
     ports: &[AllocatedPort],
     action: &str,
 ) -> Result<String, TaskSetupError> {
-    if network::taken_port(ports).is_some() {
+    if ports::taken_port(ports).is_some() {
         engine.remove(&[name]).await.map_err(|error| error.during(action))?;
-        network::taken_port(ports).map_or(Ok(()), Err)?;
+        ports::taken_port(ports).map_or(Ok(()), Err)?;
     }
     let mut created = engine.call(command, CHANGE_TIME).await;
     if created
@@ -392,17 +364,17 @@ async fn create(
 }
 
 /// Returns the folder with the agent's files about the containers of an allocation.
-fn allocation_files(of: &AllocationContext) -> PathBuf {
+pub(crate) fn allocation_files(of: &AllocationContext) -> PathBuf {
     of.runtime.join("containers")
 }
 
 /// Returns the folder with the agent's files about a task's container.
-fn task_files(task: &TaskContext) -> PathBuf {
+pub(crate) fn task_files(task: &TaskContext) -> PathBuf {
     allocation_files(&task.of).join(identity::digest(task.spec.name.as_bytes()))
 }
 
 /// Writes a file that only the node's user reads, and that is of no use after a restart of the machine.
-fn write_private(path: &Path, text: &str) -> io::Result<()> {
+pub(crate) fn write_private(path: &Path, text: &str) -> io::Result<()> {
     let folder = path.parent().unwrap_or(path);
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
     let mut options = std::fs::OpenOptions::new();
@@ -410,7 +382,7 @@ fn write_private(path: &Path, text: &str) -> io::Result<()> {
     options.open(path)?.write_all(text.as_bytes())
 }
 
-async fn blocking<T: Send + 'static>(
+pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, TaskSetupError> + Send + 'static,
 ) -> Result<T, TaskSetupError> {
     let result = tokio::task::spawn_blocking(work).await;
@@ -418,21 +390,21 @@ async fn blocking<T: Send + 'static>(
 }
 
 /// Returns the error of a task that no further attempt can start.
-fn invalid(reason: String) -> TaskSetupError {
+pub(crate) fn invalid(reason: String) -> TaskSetupError {
     TaskSetupError {
         message: format!("Failed to create container configuration: {reason}"),
         is_recoverable: false,
     }
 }
 
-fn recoverable(message: String) -> TaskSetupError {
+pub(crate) fn recoverable(message: String) -> TaskSetupError {
     TaskSetupError {
         message,
         is_recoverable: true,
     }
 }
 
-fn unwritable(error: io::Error) -> TaskSetupError {
+pub(crate) fn unwritable(error: io::Error) -> TaskSetupError {
     recoverable(format!(
         "Failed to write the container's files in the node's folder: {error}"
     ))
@@ -447,16 +419,8 @@ pub(crate) fn remove_all(folder: &Path) -> io::Result<()> {
     run_apart(Box::pin(async move { engine.remove_labelled(&label).await }))
 }
 
-/// Deletes the named volumes of the agent with this folder, without a runtime: for [`crate::delete_volumes`].
-pub(crate) fn remove_volumes(folder: &Path) -> io::Result<()> {
-    match EngineClient::recorded(folder).zip(volumes::recorded_prefix(folder)) {
-        Some((engine, prefix)) => run_apart(Box::pin(async move { volumes::remove(&engine, &prefix).await })),
-        None => Ok(()),
-    }
-}
-
 /// Waits for calls of the engine in a thread of their own, because the caller's may have a runtime already.
-fn run_apart(calls: BoxFuture<'static, Result<(), EngineCallError>>) -> io::Result<()> {
+pub(crate) fn run_apart(calls: BoxFuture<'static, Result<(), EngineCallError>>) -> io::Result<()> {
     let calling = std::thread::Builder::new().spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         runtime.block_on(calls).map_err(io::Error::other)
@@ -464,19 +428,4 @@ fn run_apart(calls: BoxFuture<'static, Result<(), EngineCallError>>) -> io::Resu
     calling?
         .join()
         .map_err(|_| io::Error::other("a call to the container engine panicked"))?
-}
-
-/// Runs `revoada task network SOCKET`, the holder of an allocation's network.
-pub(crate) fn network_main(arguments: &[OsString]) -> ExitCode {
-    let [socket] = arguments else {
-        eprintln!("usage: revoada task network SOCKET");
-        return ExitCode::from(2);
-    };
-    match holder::serve(Path::new(socket)) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("cannot serve {}: {error}", socket.display());
-            ExitCode::FAILURE
-        }
-    }
 }

@@ -9,9 +9,10 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use revoada_scheduler::StringMap;
 use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
 
 use crate::confinement::TaskConfinement;
-use crate::task::TaskContext;
+use crate::task::{AllocationContext, TaskContext};
 
 /// A program with its arguments, as data.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -75,6 +76,48 @@ pub(crate) struct TaskUsage {
 /// Adds a sentence to a task's events, such as `Downloading image`.
 pub(crate) type TaskProgress<'a> = &'a (dyn Fn(String) + Send + Sync);
 
+/// The things that the hooks of an allocation provide to the drivers of its tasks.
+#[derive(Clone, Default)]
+pub(crate) struct AllocationResources {
+    /// The network that its containers share, if they share one.
+    pub network: Option<Arc<dyn GroupNetwork>>,
+    /// The volumes that its containers can mount.
+    pub volumes: Option<Arc<dyn VolumeProvider>>,
+}
+
+/// The network that the containers of an allocation share.
+#[async_trait]
+pub(crate) trait GroupNetwork: Send + Sync {
+    /// Prepares it for one start of a task, and returns the task's hosts file. All names work from the task's first
+    /// instruction on.
+    async fn join(&self, task: &TaskContext) -> Result<PathBuf, TaskSetupError>;
+
+    /// Keeps the way to the job's other groups, and publishes the ports on which the allocation listens. Runs until it is
+    /// dropped.
+    async fn keep(&self, of: &AllocationContext, listening: &watch::Sender<Vec<u16>>);
+}
+
+/// A volume that a container mounts, and that outlives it.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum WantedVolume {
+    /// The job gives it this name.
+    Named(String),
+    /// The task's image declares it for this folder.
+    OfImage(String),
+}
+
+/// The volumes of a node.
+#[async_trait]
+pub(crate) trait VolumeProvider: Send + Sync {
+    /// Prepares a volume for one start of a task, and returns the engine's name for it.
+    async fn provide(
+        &self,
+        task: &TaskContext,
+        volume: &WantedVolume,
+        progress: TaskProgress<'_>,
+    ) -> Result<String, TaskSetupError>;
+}
+
 /// A task that runs.
 #[derive(Clone)]
 pub(crate) struct RunningTask {
@@ -93,7 +136,12 @@ pub(crate) trait TaskDriver: Send + Sync {
     fn has_own_root(&self) -> bool;
 
     /// Prepares one start of a task. Dropping the future ends the programs that it runs.
-    async fn prepare(&self, task: &TaskContext, progress: TaskProgress<'_>) -> Result<TaskLaunch, TaskSetupError>;
+    async fn prepare(
+        &self,
+        task: &TaskContext,
+        resources: &AllocationResources,
+        progress: TaskProgress<'_>,
+    ) -> Result<TaskLaunch, TaskSetupError>;
 
     /// Returns the confinement in which the supervisor starts `run`, and creates its cgroups. It blocks.
     fn confine(&self, _task: &TaskContext, _progress: TaskProgress<'_>) -> Result<TaskConfinement, String> {

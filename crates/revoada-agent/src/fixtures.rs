@@ -8,7 +8,9 @@ use revoada_scheduler::{Allocation, JobDocument, JobVersion, NamespacedName, Str
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use crate::driver::{CommandLine, RunningTask, TaskDriver, TaskLaunch, TaskProgress, TaskSetupError, TaskUsage};
+use crate::driver::{
+    AllocationResources, CommandLine, RunningTask, TaskDriver, TaskLaunch, TaskProgress, TaskSetupError, TaskUsage,
+};
 use crate::settings::AgentSettings;
 use crate::task::{AllocationContext, TaskContext};
 
@@ -117,7 +119,12 @@ impl TaskDriver for UnconfinedDriver {
         false
     }
 
-    async fn prepare(&self, _: &TaskContext, _: TaskProgress<'_>) -> Result<TaskLaunch, TaskSetupError> {
+    async fn prepare(
+        &self,
+        _: &TaskContext,
+        _: &AllocationResources,
+        _: TaskProgress<'_>,
+    ) -> Result<TaskLaunch, TaskSetupError> {
         Ok(TaskLaunch::default())
     }
 

@@ -7,6 +7,7 @@ use std::process::ExitCode;
 
 use revoada_core::error::ErrorChain;
 
+use crate::hooks::{network, volumes};
 use crate::supervisor::{self, guard, halt};
 use crate::{confinement, containers, folders};
 
@@ -15,7 +16,7 @@ use crate::{confinement, containers, folders};
 pub fn helper_main(arguments: &[OsString]) -> ExitCode {
     let (name, rest) = arguments.split_first().unzip();
     let result = match (name.and_then(|name| name.to_str()), rest.unwrap_or_default()) {
-        (Some("network"), rest) => return containers::network_main(rest),
+        (Some("network"), rest) => return network::holder_main(rest),
         (Some("enter"), rest) => return confinement::enter_main(rest),
         (Some("supervise"), [folder]) => supervisor::supervise_main(folder.as_ref()),
         (Some("guard"), [device]) => guard::guard_main(device.as_ref()),
@@ -51,5 +52,5 @@ pub fn kill_tasks(folder: &Path, gently: bool) -> io::Result<usize> {
 /// # Errors
 /// The engine does not answer, or a container uses one of them.
 pub fn delete_volumes(folder: &Path) -> io::Result<()> {
-    containers::remove_volumes(folder)
+    volumes::remove_all(folder)
 }

@@ -16,7 +16,9 @@ use serde_json::Value;
 
 use crate::cgroups::{self, CgroupLimits};
 use crate::confinement::{ENTER_PREFIX, NOBODY, RootMount, TaskConfinement, TaskUser};
-use crate::driver::{CommandLine, RunningTask, TaskDriver, TaskLaunch, TaskProgress, TaskSetupError, TaskUsage};
+use crate::driver::{
+    AllocationResources, CommandLine, RunningTask, TaskDriver, TaskLaunch, TaskProgress, TaskSetupError, TaskUsage,
+};
 use crate::process_table::{self, ProcessRow};
 use crate::task::TaskContext;
 use crate::{folders, signals};
@@ -250,7 +252,12 @@ impl TaskDriver for ProcessDriver {
         *self == Self::Isolated
     }
 
-    async fn prepare(&self, task: &TaskContext, _: TaskProgress<'_>) -> Result<TaskLaunch, TaskSetupError> {
+    async fn prepare(
+        &self,
+        task: &TaskContext,
+        _: &AllocationResources,
+        _: TaskProgress<'_>,
+    ) -> Result<TaskLaunch, TaskSetupError> {
         let (driver, task) = (*self, task.clone());
         task::blocking(move || driver.launch(&task).map_err(refusal)).await
     }

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use revoada_scheduler::{Allocation, JobVersion, StringMap, TaskGroup, TaskSpec};
+use revoada_scheduler::{Allocation, JobVersion, META_GROUP_NAMES, StringMap, TaskGroup, TaskSpec};
 
 use crate::settings::AgentSettings;
 
@@ -26,6 +26,19 @@ pub(crate) struct AllocationContext {
     pub folder: PathBuf,
     /// The folder for the agent's own files about it, which no task and no user reaches.
     pub runtime: PathBuf,
+}
+
+impl AllocationContext {
+    /// Returns true if the groups of its job reach each other by name, as the services of a Compose file do.
+    pub fn has_group_names(&self) -> bool {
+        let meta = &self.version.job.meta;
+        meta.get(META_GROUP_NAMES).is_some_and(|value| value == "true")
+    }
+
+    /// Returns true if its containers share a network.
+    pub fn shares_network(&self) -> bool {
+        self.has_group_names() || self.group.networks.iter().any(|network| network.mode == "bridge")
+    }
 }
 
 /// A task of an allocation.

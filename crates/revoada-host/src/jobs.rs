@@ -109,6 +109,8 @@ impl NodeJobs {
         };
         let settings = JobsSettings {
             agent: agent_settings(&place, place.rpc.me(), &folder).map_err(failed)?,
+            // The hooks of other subsystems, which prepare each allocation in this order.
+            hooks: vec![],
             rpc: place.rpc,
             roster: place.roster,
             leader,

@@ -25,7 +25,7 @@ pub use forwarding::NOMAD_PATH;
 pub use images::images_of_jobs;
 pub use leader::{LeaderSettings, StaleReads};
 pub use message::nomad_refusal;
-pub use revoada_agent::{AgentSettings, LoopbackRegistry};
+pub use revoada_agent::{AgentSettings, AllocationHook, LoopbackRegistry};
 pub use revoada_nomad::JobsMember;
 pub use revoada_scheduler::{HostVolume, WorkId};
 pub use roster::WorkRoster;

@@ -9,7 +9,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use revoada_agent::{AgentSettings, NodeAgent};
+use revoada_agent::{AgentSettings, AllocationHook, NodeAgent};
 use revoada_attest::NodeId;
 use revoada_rpc::{NodeRpc, RpcLane};
 use revoada_scheduler::WorkId;
@@ -25,6 +25,8 @@ use crate::roster::WorkRoster;
 pub struct JobsSettings {
     /// The settings of its agent. The service replaces `peers`.
     pub agent: AgentSettings,
+    /// The hooks of other subsystems, in the order in which they prepare an allocation.
+    pub hooks: Vec<Arc<dyn AllocationHook>>,
     /// Its calls to other nodes. The service answers those that no other subsystem has a route for.
     pub rpc: NodeRpc,
     /// The nodes of its cluster.
@@ -63,6 +65,7 @@ impl JobsService {
     pub async fn start(settings: JobsSettings) -> io::Result<Self> {
         let JobsSettings {
             mut agent,
+            hooks,
             rpc,
             roster,
             leader,
@@ -80,7 +83,7 @@ impl JobsService {
         }));
         let shared = Arc::new(SharedJobsService {
             link: AgentLink {
-                agent: Box::pin(NodeAgent::start(agent)).await?,
+                agent: Box::pin(NodeAgent::start(agent, hooks)).await?,
                 links: rpc,
                 roster,
                 leader: watch::Sender::new(None),

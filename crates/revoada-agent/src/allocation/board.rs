@@ -17,7 +17,7 @@ use super::lifecycle::LifecycleRole;
 use super::restarts::RestartCount;
 use crate::checks::{CheckStatus, ServiceHealth};
 use crate::clock::unix_time_ns;
-use crate::driver::RunningTask;
+use crate::driver::{AllocationResources, RunningTask};
 use crate::supervisor::protocol::LeaseDeadlines;
 use crate::task::AllocationContext;
 
@@ -141,6 +141,8 @@ pub(super) struct AllocationBoard {
     pub has_handed_over: bool,
     /// Its folder exists.
     pub has_folder: bool,
+    /// The results of its hooks; none until this agent has prepared them.
+    pub resources: Option<AllocationResources>,
     /// Its services and their checks.
     pub services: ServiceHealth,
     /// The ids of the checks that passed under the last agent; empty once a task has ended.
@@ -168,6 +170,7 @@ impl AllocationBoard {
             is_assigned: None,
             has_handed_over: false,
             has_folder,
+            resources: None,
             services: ServiceHealth::default(),
             checked_pids: Vec::new(),
             listening: Vec::new(),

@@ -78,6 +78,7 @@ impl AllocationBoard {
             .filter(|other| is_ordered && role == LifecycleRole::Prestart && LifecycleRole::of(other.spec) == role);
         self.is_assigned == Some(true)
             && self.progress.is_admitted
+            && self.resources.is_some()
             && self.live.values().all(|live| live.is_examined)
             && self
                 .tasks()

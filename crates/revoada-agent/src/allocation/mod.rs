@@ -8,6 +8,7 @@ mod admission;
 mod board;
 mod events;
 mod health;
+mod hooks;
 mod lifecycle;
 mod monitor;
 mod preparation;
@@ -47,7 +48,7 @@ use crate::supervisor::protocol::LeaseDeadlines;
 use crate::task::{AllocationContext, TaskContext};
 use crate::{environment, fingerprint, folders};
 
-/// Time for which the end of an allocation waits for the engine to delete its network.
+/// Time for which the end of an allocation waits for the engine to delete its containers.
 const RELEASE_TIME_MAX: Duration = Duration::from_secs(15);
 
 /// Waits until a time on the clock of leases; for ever without one.
@@ -272,6 +273,7 @@ impl AllocationRunner {
             self.work().await;
             let context = self.context();
             drop(timeout(RELEASE_TIME_MAX, Box::pin(self.agent.containers.release(&context))).await);
+            self.agent.hooks.release(&context).await;
             // The secrets go with their file systems.
             task::blocking(move || folders::unmount_below(&context.folder)).await;
             self.change(&mut |board| board.progress.is_over = true);
@@ -311,7 +313,7 @@ impl AllocationRunner {
                 tasks,
                 self.admit(),
                 self.keep_services(),
-                self.keep_network(),
+                self.keep_hooks(),
                 self.keep_time(&mut health)
             );
         };
@@ -349,22 +351,6 @@ impl AllocationRunner {
                 () = sleep_until_ms(lease_end_ms) => {}
             }
         }
-    }
-
-    /// Keeps the network, which holds the ports from the time when they were found free.
-    async fn keep_network(&self) {
-        self.until(&|board| board.progress.has_ports).await;
-        let (sender, mut listening) = watch::channel(Vec::new());
-        let copy = async {
-            while listening.changed().await.is_ok() {
-                let ports = listening.borrow().clone();
-                self.change(&mut |board| board.listening.clone_from(&ports));
-            }
-        };
-        tokio::join!(
-            Box::pin(self.agent.containers.keep_network(self.context(), sender)),
-            copy
-        );
     }
 
     /// Runs the checks, and starts them again when an update in place changes the services.

@@ -102,8 +102,9 @@ impl TaskRunner {
         let template_env = self.first_rendering(&task).await?;
         let DescribedTask { task, driver } = self.describe(&template_env)?;
         let progress = |message: String| self.note("Driver", &message);
+        let resources = self.of.board.borrow().resources.clone().unwrap_or_default();
         let launch = driver
-            .prepare(&task, &progress)
+            .prepare(&task, &resources, &progress)
             .await
             .map_err(StartFailure::of("Driver Failure"))?;
         self.wait_for_turn().await;

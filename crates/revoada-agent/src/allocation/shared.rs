@@ -11,6 +11,7 @@ use tokio_util::sync::CancellationToken;
 use super::AllocationRunner;
 use crate::containers::ContainerDrivers;
 use crate::driver::TaskDriver;
+use crate::hooks::HookList;
 use crate::processes::ProcessDriver;
 use crate::settings::AgentSettings;
 
@@ -26,6 +27,8 @@ pub(crate) struct AgentShared {
     pub states: watch::Sender<BTreeMap<WorkId, Arc<AllocationState>>>,
     /// Its drivers for containers.
     pub containers: Arc<ContainerDrivers>,
+    /// Its hooks.
+    pub hooks: HookList,
     /// Its runners. Nobody takes this lock while looking at a runner's board.
     pub runners: Mutex<BTreeMap<WorkId, Arc<AllocationRunner>>>,
     /// Held while the guard is started.

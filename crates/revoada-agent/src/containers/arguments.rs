@@ -11,7 +11,7 @@ use revoada_scheduler::{AllocatedPort, NetworkDns};
 
 use super::engine::EngineClient;
 use super::options::ContainerOptions;
-use super::{identity, mounts, network};
+use super::{identity, mounts};
 use crate::task::TaskContext;
 
 /// Options that are one string, with their flags.
@@ -73,7 +73,7 @@ const CPU_PERIOD_US: u64 = 100_000;
 
 /// Flags for the engine.
 #[derive(Debug, Default)]
-pub(super) struct EngineFlags(pub Vec<String>);
+pub(crate) struct EngineFlags(pub Vec<String>);
 
 impl EngineFlags {
     /// Adds a flag with a value.
@@ -154,7 +154,7 @@ pub(super) fn network_mode(task: &TaskContext) -> Result<Option<String>, String>
 
 /// Returns true if the task joins the network that its group shares.
 pub(super) fn joins_group(task: &TaskContext) -> Result<bool, String> {
-    Ok(network::is_shared(&task.of) && network_mode(task)?.is_none())
+    Ok(task.of.shares_network() && network_mode(task)?.is_none())
 }
 
 /// Returns the ports that the task's own container publishes.
@@ -316,22 +316,22 @@ fn network_flags(task: &TaskContext, engine: &EngineClient, flags: &mut EngineFl
 }
 
 /// The word in `extra_hosts` for the machine's address.
-pub(super) const HOST_GATEWAY: &str = "host-gateway";
+pub(crate) const HOST_GATEWAY: &str = "host-gateway";
 
 /// Returns true for a name that can stand in a hosts file.
-pub(super) fn is_host_name(name: &str) -> bool {
+pub(crate) fn is_host_name(name: &str) -> bool {
     (1..=253).contains(&name.len()) && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
 }
 
 /// An entry of `extra_hosts`.
-pub(super) struct ExtraHost {
+pub(crate) struct ExtraHost {
     pub name: String,
     /// An IP address, or [`HOST_GATEWAY`].
     pub address: String,
 }
 
 /// Returns the entries of `extra_hosts`.
-pub(super) fn extra_hosts(options: ContainerOptions<'_>) -> Result<Vec<ExtraHost>, String> {
+pub(crate) fn extra_hosts(options: ContainerOptions<'_>) -> Result<Vec<ExtraHost>, String> {
     let entry = |text: &String| {
         let pair = text.split_once([':', '=']);
         pair.map(|(name, address)| (name.to_owned(), without_brackets(address).to_owned()))

@@ -23,9 +23,9 @@ use tokio::io::{AsyncRead, AsyncReadExt as _};
 use crate::driver::{CommandLine, TaskSetupError};
 
 /// Time limit of a question to the engine.
-pub(super) const QUESTION_TIME: Duration = Duration::from_secs(15);
+pub(crate) const QUESTION_TIME: Duration = Duration::from_secs(15);
 /// Time limit of a call that creates or deletes containers.
-pub(super) const CHANGE_TIME: Duration = Duration::from_secs(90);
+pub(crate) const CHANGE_TIME: Duration = Duration::from_secs(90);
 /// The most output of a call that is kept, from its end.
 const OUTPUT_BYTES_MAX: usize = 1 << 20;
 /// The longest part of an engine's message that an error repeats.
@@ -61,7 +61,7 @@ pub(super) fn inherited_environment() -> StringMap {
 /// An engine that has answered.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct EngineClient {
+pub(crate) struct EngineClient {
     /// Its command.
     pub program: PathBuf,
     /// The environment of its command.
@@ -80,7 +80,7 @@ pub(super) struct EngineClient {
 /// The failure of a call.
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
-pub(super) struct EngineCallError {
+pub(crate) struct EngineCallError {
     /// The engine's own words, or the reason why there are none.
     pub message: String,
     /// The call passed its time limit.

@@ -16,7 +16,7 @@ pub(super) fn digest(bytes: &[u8]) -> String {
 }
 
 /// Returns the label of all containers of the agent with this folder.
-pub(super) fn agent_label(folder: &Path) -> String {
+pub(crate) fn agent_label(folder: &Path) -> String {
     let folder = folder.canonicalize().unwrap_or_else(|_| folder.to_owned());
     format!("dev.revoada.agent={}", digest(folder.as_os_str().as_bytes()))
 }
@@ -32,12 +32,12 @@ pub(super) fn allocation_label(of: &AllocationContext) -> String {
 }
 
 /// Returns the label of the containers in an allocation's shared network.
-pub(super) fn member_label(of: &AllocationContext) -> String {
+pub(crate) fn member_label(of: &AllocationContext) -> String {
     format!("dev.revoada.network={}", allocation_name(of))
 }
 
 /// Returns the name of the container that holds an allocation's shared network.
-pub(super) fn holder_name(of: &AllocationContext) -> String {
+pub(crate) fn holder_name(of: &AllocationContext) -> String {
     format!("network.{}", allocation_name(of))
 }
 
@@ -47,13 +47,13 @@ pub(super) fn container_name(of: &AllocationContext, task: &str) -> String {
 }
 
 /// Returns the engine's name for a named volume, which belongs to one namespace on one node.
-pub(super) fn volume_name(of: &AllocationContext, name: &str) -> String {
+pub(crate) fn volume_name(of: &AllocationContext, name: &str) -> String {
     let namespace = plain(&of.allocation.job.namespace);
     format!("{}{namespace}.{}", volume_prefix(of), plain(name))
 }
 
 /// Returns the beginning of the names of all named volumes of an allocation's node.
-pub(super) fn volume_prefix(of: &AllocationContext) -> String {
+pub(crate) fn volume_prefix(of: &AllocationContext) -> String {
     format!("revoada.{}.", of.settings.node.short())
 }
 
@@ -72,7 +72,7 @@ fn plain(name: &str) -> String {
 }
 
 /// Returns the flags that every container of an allocation has.
-pub(super) fn common_flags(of: &AllocationContext, engine: &EngineClient, name: &str) -> EngineFlags {
+pub(crate) fn common_flags(of: &AllocationContext, engine: &EngineClient, name: &str) -> EngineFlags {
     let mut flags = EngineFlags::default();
     flags.set("name", name);
     flags.set("label", &agent_label(&of.settings.folder));

@@ -92,7 +92,7 @@ impl ImageName {
 
 /// An image that the engine has.
 #[derive(Debug, Clone)]
-pub(super) struct PresentImage {
+pub(crate) struct PresentImage {
     /// Its id.
     pub id: String,
     /// The architecture of its programs, by Go's name. Empty if it names none.
@@ -121,7 +121,7 @@ impl PresentImage {
 }
 
 /// Returns an image if the engine has it.
-pub(super) async fn inspect(engine: &EngineClient, name: &str) -> Result<Option<PresentImage>, TaskSetupError> {
+pub(crate) async fn inspect(engine: &EngineClient, name: &str) -> Result<Option<PresentImage>, TaskSetupError> {
     let format = "--format={{.Id}} {{.Architecture}} {{json .RepoTags}} {{json .RepoDigests}} {{json .Config}}";
     let question = ["image", "inspect", format, name];
     let answer = match engine.ask(&question).await {

@@ -5,6 +5,7 @@
 //! mounted in the agent's own folder, and the engine gets that path. Rejected: a check alone, which a sidecar wins by trying
 //! often.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsRawFd as _, OwnedFd};
@@ -16,7 +17,7 @@ use rustix::mount::UnmountFlags;
 
 use super::arguments::{EngineFlags, submitted};
 use super::options::ContainerOptions;
-use super::{identity, network, volumes};
+use crate::driver::WantedVolume;
 use crate::task::TaskContext;
 
 /// The most mounts that a task may ask for.
@@ -302,7 +303,7 @@ fn all_mounts(task: &TaskContext) -> Result<Vec<ContainerMount>, String> {
 /// Returns those of an image's volumes that a service of a Compose file keeps over restarts and updates, as Docker Compose
 /// does. Other tasks get empty ones at each start, as in Nomad and Kubernetes.
 pub(super) fn kept_folders(task: &TaskContext, declared: &[String]) -> Result<Vec<String>, String> {
-    if !network::has_names(&task.of) {
+    if !task.of.has_group_names() {
         return Ok(Vec::new());
     }
     let mut taken: Vec<PathBuf> = all_mounts(task)?.into_iter().map(|mount| mount.target.into()).collect();
@@ -317,31 +318,28 @@ pub(super) fn kept_folders(task: &TaskContext, declared: &[String]) -> Result<Ve
     Ok(kept)
 }
 
-/// Adds the flags of the [`kept_folders`]. A job that is purged and submitted again gets new volumes. It blocks.
-pub(super) fn add_kept(task: &TaskContext, folders: &[String], flags: &mut EngineFlags) -> Result<(), String> {
-    let of = &task.of.allocation;
-    for folder in folders {
-        let owner = [&of.job.name, &of.group, &task.spec.name].map(String::as_str).join("_");
-        let name = format!(
-            "{owner}_{}_{}:{}",
-            of.index,
-            of.job_create_index,
-            folder.trim_end_matches('/')
-        );
-        let source = named_volume(task, &name)?;
-        ContainerMount::new(MountSource::Volume(Some(name)), folder, false).add_flag(&source, flags)?;
+/// Returns the names of the volumes that a task mounts.
+pub(super) fn named_volumes(task: &TaskContext) -> Result<Vec<String>, String> {
+    let name = |mount: ContainerMount| match mount.source {
+        MountSource::Volume(name) => name,
+        _ => None,
+    };
+    Ok(all_mounts(task)?.into_iter().filter_map(name).collect())
+}
+
+/// Adds the flags of a task's mounts, and creates missing sources. `hosts` is its hosts file, if the agent writes that, and
+/// `volumes` has the engine's names of its volumes. It blocks.
+pub(super) fn add_flags(
+    task: &TaskContext,
+    hosts: Option<PathBuf>,
+    volumes: &BTreeMap<WantedVolume, String>,
+    flags: &mut EngineFlags,
+) -> Result<(), String> {
+    for (volume, source) in volumes {
+        if let WantedVolume::OfImage(folder) = volume {
+            ContainerMount::new(MountSource::Volume(Some(source.clone())), folder, false).add_flag(source, flags)?;
+        }
     }
-    Ok(())
-}
-
-/// Records that the node has a named volume, and returns the engine's name for it. It blocks.
-fn named_volume(task: &TaskContext, name: &str) -> Result<String, String> {
-    volumes::record(&task.of).map_err(|error| format!("cannot record the volume {name:?}: {error}"))?;
-    Ok(identity::volume_name(&task.of, name))
-}
-
-/// Adds the flags of a task's mounts, and creates missing sources. `hosts` is its hosts file, if the agent writes that. It blocks.
-pub(super) fn add_flags(task: &TaskContext, hosts: Option<PathBuf>, flags: &mut EngineFlags) -> Result<(), String> {
     let mut mounts = all_mounts(task)?;
     if let Some(hosts) = hosts.filter(|_| !mounts.iter().any(|mount| mount.target == "/etc/hosts")) {
         let mut mount = ContainerMount::new(MountSource::Machine(hosts), "/etc/hosts", false);
@@ -363,7 +361,12 @@ pub(super) fn add_flags(task: &TaskContext, hosts: Option<PathBuf>, flags: &mut 
                 mount.options.push("z".to_owned());
                 resolve(task, path, mount.creates, &index.to_string())?
             }
-            MountSource::Volume(Some(name)) => named_volume(task, name)?.into(),
+            MountSource::Volume(Some(name)) => {
+                let provided = volumes.get(&WantedVolume::Named(name.clone()));
+                provided
+                    .ok_or_else(|| format!("no hook has provided the volume {name:?}"))?
+                    .into()
+            }
             MountSource::Volume(None) | MountSource::Memory => PathBuf::new(),
         };
         mount.add_flag(&source.to_string_lossy(), flags)?;
@@ -372,7 +375,7 @@ pub(super) fn add_flags(task: &TaskContext, hosts: Option<PathBuf>, flags: &mut 
 }
 
 /// Adds the flag of a bind mount that the agent itself needs.
-pub(super) fn add_own(source: &Path, target: &str, read_only: bool, flags: &mut EngineFlags) -> Result<(), String> {
+pub(crate) fn add_own(source: &Path, target: &str, read_only: bool, flags: &mut EngineFlags) -> Result<(), String> {
     ContainerMount::new(MountSource::Machine(source.into()), target, read_only)
         .add_flag(&source.to_string_lossy(), flags)
 }

@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 
 /// The options of a task, or of one of its blocks.
 #[derive(Clone, Copy)]
-pub(super) struct ContainerOptions<'a>(pub &'a Map<String, Value>);
+pub(crate) struct ContainerOptions<'a>(pub &'a Map<String, Value>);
 
 fn scalar(value: &Value) -> Option<String> {
     match value {

@@ -6,15 +6,21 @@ mod real;
 use std::net::Ipv4Addr;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 
+use parking_lot::Mutex;
 use revoada_scheduler::{
-    Allocation, ClientStatus, HostVolume, JobDocument, JobVersion, META_GROUP_NAMES, NamespacedName, PeerAllocation,
+    Allocation, ClientStatus, HostVolume, JobDocument, JobVersion, META_GROUP_NAMES, NamespacedName, NodeAssignment,
+    PeerAllocation, WorkId,
 };
 use serde_json::{Value, json};
+use tokio::sync::watch;
 
 use super::images::ImageName;
-use super::names::GroupDirectory;
-use super::nftables::PeerVerdict;
 use super::*;
+use crate::hooks::HookList;
+use crate::hooks::network::names::GroupDirectory;
+use crate::hooks::network::nftables::PeerVerdict;
+use crate::hooks::network::{self, NetworkHook, holder};
+use crate::hooks::volumes::{self, VolumeHook};
 use crate::settings::PeerDialer;
 
 /// Plays podman. Each call is a line of `calls`; the image exists once `present` does; a pull lasts while `held` exists.
@@ -40,6 +46,9 @@ struct TestMachine {
     home: tempfile::TempDir,
     drivers: Arc<ContainerDrivers>,
     assignment: watch::Sender<Arc<NodeAssignment>>,
+    hooks: HookList,
+    /// The results of the hooks, by allocation.
+    prepared: Mutex<BTreeMap<WorkId, AllocationResources>>,
 }
 
 impl TestMachine {
@@ -77,8 +86,14 @@ impl TestMachine {
         ];
         let env = env.unwrap_or_else(|| own.map(|(name, value)| (name.to_owned(), value.to_owned())).into());
         let (assignment, receiver) = watch::channel(Arc::default());
+        let drivers = ContainerDrivers::with_environment(Arc::new(settings), env);
         Self {
-            drivers: ContainerDrivers::with_environment(Arc::new(settings), receiver, env),
+            hooks: HookList(vec![
+                Arc::new(NetworkHook::new(&drivers, receiver)),
+                Arc::new(VolumeHook),
+            ]),
+            prepared: Mutex::default(),
+            drivers,
             home,
             assignment,
         }
@@ -171,7 +186,14 @@ impl TestMachine {
     }
 
     async fn prepare(&self, task: &TaskContext) -> Result<TaskLaunch, TaskSetupError> {
-        self.drivers.prepare(task, &drop).await
+        self.drivers.prepare(task, &self.resources(task).await, &drop).await
+    }
+
+    /// Prepares the hooks of a task's allocation, once.
+    async fn resources(&self, task: &TaskContext) -> AllocationResources {
+        let resources = self.hooks.prepare(&task.of, &drop).await.unwrap();
+        let mut prepared = self.prepared.lock();
+        prepared.entry(task.of.allocation.id).or_insert(resources).clone()
     }
 }
 
@@ -252,7 +274,11 @@ async fn a_limit_that_the_engine_cannot_enforce_has_an_event() {
     let (machine, events) = (TestMachine::scripted(), Mutex::new(Vec::new()));
     let task = json!({"Config": {"pids_limit": 9}, "Resources": {"CPU": 500, "MemoryMB": 64}});
     let note = |message| events.lock().push(message);
-    machine.drivers.prepare(&machine.task(task, 0), &note).await.unwrap();
+    machine
+        .drivers
+        .prepare(&machine.task(task, 0), &AllocationResources::default(), &note)
+        .await
+        .unwrap();
     let events = events.into_inner().join("\n");
     assert!(
         events.starts_with("The task runs without its limits of pids:"),
@@ -497,8 +523,8 @@ async fn only_the_named_volumes_of_the_node_are_deleted_and_not_by_a_copy_of_its
     for name in ["engine.json", "volume-prefix"] {
         std::fs::copy(machine.home.path().join(name), copy.path().join(name)).unwrap();
     }
-    remove_volumes(copy.path()).unwrap();
-    remove_volumes(machine.home.path()).unwrap();
+    volumes::remove_all(copy.path()).unwrap();
+    volumes::remove_all(machine.home.path()).unwrap();
     assert_eq!(
         machine.calls("volume"),
         ["volume ls --quiet", "volume rm revoada.abcd0000.default.data"]

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use revoada_agent::{AgentSettings, NodeAgent, TaskLease, kill_tasks};
+use revoada_agent::{AgentSettings, AllocationHook, NodeAgent, TaskLease, kill_tasks};
 use revoada_core::fencing::{BootTime, FenceTiming};
 use revoada_net::unix_socket::ShortSocketPath;
 use revoada_scheduler::{
@@ -75,6 +75,8 @@ pub fn says(state: &AllocationState, task: &str, text: &str) -> bool {
 pub struct AgentBench {
     pub agent: NodeAgent,
     pub settings: AgentSettings,
+    /// The further hooks of the next agent.
+    pub hooks: Vec<Arc<dyn AllocationHook>>,
     pub assignment: NodeAssignment,
     pub place: tempfile::TempDir,
 }
@@ -106,8 +108,9 @@ impl AgentBench {
             peers: Arc::new(|_| Box::pin(async { Err(std::io::ErrorKind::NotConnected.into()) })),
         };
         Self {
-            agent: NodeAgent::start(settings.clone()).await.unwrap(),
+            agent: NodeAgent::start(settings.clone(), Vec::new()).await.unwrap(),
             settings,
+            hooks: Vec::new(),
             assignment: NodeAssignment::default(),
             place,
         }
@@ -115,7 +118,9 @@ impl AgentBench {
 
     /// Starts the next agent in the same folder.
     pub async fn resume(&mut self) {
-        self.agent = NodeAgent::start(self.settings.clone()).await.unwrap();
+        self.agent = NodeAgent::start(self.settings.clone(), self.hooks.clone())
+            .await
+            .unwrap();
     }
 
     pub fn assign(&self) {

@@ -6,15 +6,18 @@
 )]
 
 mod bench;
+mod hooks;
 
 use std::fs::OpenOptions;
 use std::io::Write as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bench::{AgentBench, DEADLINE, MS, eventually, is_alive, kinds, says, send, task};
 use futures::future::LocalBoxFuture;
+use hooks::HookJournal;
 use revoada_scheduler::ClientStatus::{Complete, Failed, Lost, Pending, Running};
 use revoada_scheduler::{AllocatedPort, DesiredStatus, JobVariable, NamespacedName, PeerAllocation, WorkId};
 use rustix::process::Signal;
@@ -25,6 +28,17 @@ use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 const STAYS: &str = "setsid sleep 100 & echo $$ $PPID $!; exec sleep 100";
 /// The same, but only SIGKILL ends it.
 const STUBBORN: &str = "trap '' INT; setsid sleep 100 & echo $$ $PPID $!; exec sleep 100";
+
+const ALL_RELEASED: &str = "release third, release second, release first";
+
+/// Restarts the agent with hooks that write a journal.
+async fn with_hooks(bench: &mut AgentBench) -> Arc<HookJournal> {
+    let journal = Arc::<HookJournal>::default();
+    bench.hooks = journal.hooks();
+    bench.agent.detach().await;
+    bench.resume().await;
+    journal
+}
 
 /// Number of tests that run at the same time.
 const AT_A_TIME: usize = 4;
@@ -199,6 +213,45 @@ tests! {
         bench.assign();
         eventually("the folder is deleted", || !bench.folder(id).exists()).await;
         assert!(!is_alive(&pids[0]) && !is_alive(&pids[2]));
+    }
+
+    async fn hooks_prepare_in_order_and_are_released_in_reverse_even_if_one_release_fails(bench) {
+        let journal = with_hooks(bench).await;
+        *journal.failing.lock() = "release second";
+        let id = bench.run("service", &[task("t", STAYS, json!({})), task("u", STAYS, json!({}))]);
+        bench.until(id, |state| state.status == Running).await;
+        assert_eq!(journal.take(), "prepare first, prepare second, prepare third");
+        bench.change(id, |old| old.desired = DesiredStatus::Stop);
+        bench.ends(id, Complete).await;
+        assert_eq!(journal.take(), ALL_RELEASED);
+    }
+
+    async fn a_hook_that_fails_starts_no_task_and_undoes_the_earlier_ones(bench) {
+        let journal = with_hooks(bench).await;
+        *journal.failing.lock() = "prepare second";
+        let id = bench.run("service", &[task("t", STAYS, json!({}))]);
+        let state = bench.ends(id, Failed).await;
+        assert!(says(&state, "t", "the hook \"second\" failed: no room") && state.tasks["t"].started_ns == 0, "{state:?}");
+        assert_eq!(journal.take(), format!("prepare first, prepare second, {ALL_RELEASED}"));
+    }
+
+    async fn the_next_agent_prepares_the_hooks_again_and_a_failure_does_not_end_running_tasks(bench) {
+        let journal = with_hooks(bench).await;
+        let id = bench.run("service", &[task("t", STAYS, json!({}))]);
+        let pids = bench.line(id, 0).await;
+        bench.until(id, |state| state.status == Running).await;
+        bench.agent.detach().await;
+        assert!(!journal.take().contains("release"));
+        *journal.failing.lock() = "prepare second";
+        bench.resume().await;
+        bench.assign();
+        bench.until(id, |state| says(state, "t", "no room")).await;
+        *journal.failing.lock() = "";
+        eventually("all hooks are prepared", || journal.has("prepare third")).await;
+        assert!(is_alive(&pids[0]) && !journal.take().contains("release"));
+        bench.change(id, |old| old.desired = DesiredStatus::Stop);
+        bench.ends(id, Complete).await;
+        assert_eq!(journal.take(), ALL_RELEASED);
     }
 
     async fn a_task_that_ended_without_an_agent_is_reported_and_restarts(bench) {

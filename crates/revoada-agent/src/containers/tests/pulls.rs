@@ -40,8 +40,8 @@ async fn with_server(cluster: &str) -> (TestMachine, u16, JoinHandle<()>) {
         }),
         ..AgentSettings::clone(&machine.drivers.settings)
     };
-    let (assignment, env) = (machine.assignment.subscribe(), machine.drivers.env.clone());
-    machine.drivers = ContainerDrivers::with_environment(Arc::new(settings), assignment, env);
+    let env = machine.drivers.env.clone();
+    machine.drivers = ContainerDrivers::with_environment(Arc::new(settings), env);
     (machine, port, server)
 }
 
@@ -109,7 +109,12 @@ async fn an_image_that_is_present_for_another_architecture_is_pulled_again() {
     machine.write("held", "");
     let task = machine.task(json!({"Config": {"image_pull_timeout": "1ms"}}), 0);
     let events = Mutex::new(Vec::new());
-    let prepared = machine.drivers.prepare(&task, &|event| events.lock().push(event)).await;
+    let prepared = machine
+        .drivers
+        .prepare(&task, &AllocationResources::default(), &|event| {
+            events.lock().push(event)
+        })
+        .await;
     std::fs::remove_file(machine.home.path().join("held")).unwrap();
     assert!(prepared.is_ok());
     let events = events.into_inner();
@@ -262,7 +267,7 @@ async fn an_image_whose_pull_ended_before_its_mark_is_refused_to_other_tasks_als
     machine.write("untaggable", "");
     start(&machine, private.clone()).await.unwrap_err();
     let (settings, env) = (Arc::clone(&machine.drivers.settings), machine.drivers.env.clone());
-    machine.drivers = ContainerDrivers::with_environment(settings, machine.assignment.subscribe(), env);
+    machine.drivers = ContainerDrivers::with_environment(settings, env);
     machine.write("refusal", "Error: unauthorized");
     start(&machine, private).await.unwrap_err();
     start(&machine, anonymous.clone()).await.unwrap_err();

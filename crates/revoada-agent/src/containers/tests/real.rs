@@ -50,10 +50,10 @@ impl EngineMachine {
         (launch, child)
     }
 
-    fn keep_network(&self, task: &TaskContext) -> watch::Receiver<Vec<u16>> {
-        let (drivers, of) = (Arc::clone(&self.0.drivers), Arc::clone(&task.of));
+    async fn keep_network(&self, task: &TaskContext) -> watch::Receiver<Vec<u16>> {
+        let (network, of) = (self.0.resources(task).await.network.unwrap(), Arc::clone(&task.of));
         let (sender, listening) = watch::channel(Vec::new());
-        tokio::spawn(async move { drivers.keep_network(of, sender).await });
+        tokio::spawn(async move { network.keep(&of, &sender).await });
         listening
     }
 
@@ -133,7 +133,7 @@ async fn the_tasks_of_a_group_share_a_network_and_its_port_across_a_restart() {
         .local_addr()
         .unwrap();
     let tasks = machine.place(&job, "g", vec![http_port(address.port())]);
-    let _listening = machine.keep_network(&tasks[0]);
+    let _listening = machine.keep_network(&tasks[0]).await;
     let (_, mut side) = machine.start(&tasks[1]).await;
     for _ in 0..2 {
         let (launch, mut child) = machine.start(&tasks[0]).await;
@@ -175,15 +175,15 @@ async fn groups_reach_each_other_by_name_on_the_same_port_and_after_a_move() {
     };
     let far = EngineMachine::new(no_peers());
     let moved = far.place(&job("far"), "app", Vec::new()).remove(0);
-    let (drivers, of) = (Arc::clone(&far.0.drivers), Arc::clone(&moved.of));
+    let of = Arc::clone(&moved.of);
     let near = EngineMachine::new(Arc::new(move |request: axum::extract::Request| {
-        let (drivers, of) = (Arc::clone(&drivers), Arc::clone(&of));
+        let of = Arc::clone(&of);
         Box::pin(async move {
             assert_eq!(
                 request.uri(),
                 &*format!("/v1/client/allocation/{}/connect?port=80", of.allocation.id)
             );
-            let mut server = drivers.connect(&of, 80).await?;
+            let mut server = network::connect(&of, 80).await?;
             let crate::duplex::BodyDuplex {
                 stream: mut client,
                 outgoing: body,
@@ -200,10 +200,10 @@ async fn groups_reach_each_other_by_name_on_the_same_port_and_after_a_move() {
     };
     let [app, front] = ["app", "front"].map(|group| near.place(&job("near"), group, Vec::new()).remove(0));
     assign(&app, &[]);
-    let _listening = near.keep_network(&front);
+    let _listening = near.keep_network(&front).await;
     let _front = near.start(&front).await;
     for (machine, app, page) in [(&near, &app, "near"), (&far, &moved, "far")] {
-        let mut listening = machine.keep_network(app);
+        let mut listening = machine.keep_network(app).await;
         let _app = machine.start(app).await;
         let reported = tokio::time::timeout(DEADLINE, listening.wait_for(|ports| ports == &[80]));
         drop(reported.await.unwrap().unwrap());

@@ -41,7 +41,7 @@ const ORPHAN_TIME: Duration = Duration::from_secs(600);
 
 /// A request to the holder.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum HolderRequest {
+pub(crate) enum HolderRequest {
     /// Returns the machine's address in the network, a space, and the engine's hosts file.
     Describe,
     /// Replaces the rules for connections to other groups.
@@ -56,7 +56,7 @@ pub(super) enum HolderRequest {
 }
 
 /// The answer of the holder.
-pub(super) struct HolderAnswer {
+pub(crate) struct HolderAnswer {
     /// Its text.
     pub text: String,
     socket: Option<OwnedFd>,
@@ -292,7 +292,7 @@ fn listening_ports() -> BTreeMap<u16, IpAddr> {
 }
 
 /// Returns false for the loopback addresses, except those that stand for the group's own name.
-pub(super) fn is_reachable(socket: &SocketAddr) -> bool {
+pub(crate) fn is_reachable(socket: &SocketAddr) -> bool {
     match socket.ip() {
         IpAddr::V4(address) if address.octets()[..2] == PROXY.ip().octets()[..2] => address != *PROXY.ip(),
         address => !address.is_loopback(),

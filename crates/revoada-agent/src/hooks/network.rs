@@ -4,27 +4,38 @@
 //! container has no image to download: it runs this program, with the machine's libraries mounted read-only. Rejected: podman's
 //! pods, which Docker does not have.
 
+mod forward;
+pub(crate) mod holder;
+pub(crate) mod names;
+pub(crate) mod nftables;
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::fs::Permissions;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
+use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
+use async_trait::async_trait;
+use parking_lot::Mutex;
 use revoada_net::backoff::Backoff;
-use revoada_scheduler::{AllocatedPort, META_GROUP_NAMES};
+use revoada_net::byte_stream::ByteStream;
+use revoada_scheduler::{NodeAssignment, WorkId};
 use tokio::sync::watch;
 
-use super::arguments::{self, EngineFlags, HOST_GATEWAY};
-use super::engine::{CHANGE_TIME, EngineClient, QUESTION_TIME};
-use super::forward::PeerConnections;
-use super::holder::{HolderAnswer, HolderRequest};
-use super::names::GroupDirectory;
-use super::nftables::PeerRule;
-use super::options::ContainerOptions;
-use super::{ContainerDrivers, blocking, identity, images, invalid, recoverable, unwritable};
-use crate::driver::{CommandLine, TaskSetupError};
+use self::forward::{PeerConnections, PeerRoutes};
+use self::holder::{HolderAnswer, HolderRequest};
+use self::names::GroupDirectory;
+use self::nftables::PeerRule;
+use super::{AllocationHook, HookError, HookedAllocation};
+use crate::containers::arguments::{self, EngineFlags, HOST_GATEWAY};
+use crate::containers::engine::{CHANGE_TIME, EngineClient, QUESTION_TIME};
+use crate::containers::options::ContainerOptions;
+use crate::containers::{self, ContainerDrivers, blocking, identity, images, invalid, recoverable, unwritable};
+use crate::driver::{CommandLine, GroupNetwork, TaskSetupError};
 use crate::task::{AllocationContext, TaskContext};
 
 /// The empty image of holders under Docker, which cannot run a folder.
@@ -44,48 +55,80 @@ const MARK: &str = "# The groups of the job, and the engine's own names\n";
 /// Time before the agent asks a holder again that gave no answer.
 const RETRY_TIME: Duration = Duration::from_secs(1);
 
-/// Returns true if the groups of an allocation's job reach each other by name.
-pub(super) fn has_names(of: &AllocationContext) -> bool {
-    of.version
-        .job
-        .meta
-        .get(META_GROUP_NAMES)
-        .is_some_and(|value| value == "true")
-}
-
-/// Returns true if the containers of an allocation share a network.
-pub(super) fn is_shared(of: &AllocationContext) -> bool {
-    has_names(of) || of.group.networks.iter().any(|network| network.mode == "bridge")
-}
-
 /// Returns the socket of an allocation's holder.
-pub(super) fn socket_of(of: &AllocationContext) -> PathBuf {
+fn socket_of(of: &AllocationContext) -> PathBuf {
     of.runtime.join("network").join(SOCKET_FILE)
 }
 
-/// Returns the first of these ports that another program has, for TCP or for UDP.
-pub(super) fn taken_port(ports: &[AllocatedPort]) -> Option<TaskSetupError> {
-    ports.iter().find_map(|port| {
-        let ip = port.host_ip.parse().unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
-        let address = SocketAddr::new(ip, port.value);
-        let attempts = [
-            ("TCP", std::net::TcpListener::bind(address).err()),
-            ("UDP", std::net::UdpSocket::bind(address).err()),
-        ];
-        let is_taken = |error: &Option<io::Error>| error.as_ref().is_some_and(|it| it.kind() == io::ErrorKind::AddrInUse);
-        let (protocol, _) = attempts.iter().find(|(_, error)| is_taken(error))?;
-        Some(recoverable(format!(
-            "Failed to publish port {:?}: address already in use. Another program on this node has {protocol} {address}; stop \
-             it, or choose another port",
-            port.label
-        )))
-    })
+/// Connects to a port inside an allocation's network.
+pub(crate) async fn connect(of: &AllocationContext, port: u16) -> io::Result<Box<dyn ByteStream>> {
+    forward::connect_inside(&socket_of(of), port).await
+}
+
+/// The hook that gives the containers of an allocation one network. The holder starts with the first task that joins,
+/// because it has that task's settings.
+pub(crate) struct NetworkHook {
+    /// The way to the container engine.
+    containers: Arc<ContainerDrivers>,
+    assignment: watch::Receiver<Arc<NodeAssignment>>,
+    /// The sockets of the holders on this node, by allocation.
+    holders: Arc<Mutex<BTreeMap<WorkId, PathBuf>>>,
+}
+
+impl NetworkHook {
+    /// Makes it, without asking the engine.
+    pub fn new(containers: &Arc<ContainerDrivers>, assignment: watch::Receiver<Arc<NodeAssignment>>) -> Self {
+        Self {
+            containers: Arc::clone(containers),
+            assignment,
+            holders: Arc::default(),
+        }
+    }
+}
+
+#[async_trait]
+impl AllocationHook for NetworkHook {
+    fn name(&self) -> &'static str {
+        "network"
+    }
+
+    async fn prepare(&self, allocation: &HookedAllocation<'_>) -> Result<(), HookError> {
+        let of = allocation.context;
+        if of.shares_network() {
+            self.holders.lock().insert(of.allocation.id, socket_of(of));
+            allocation.resources.lock().network = Some(Arc::new(SharedNetwork {
+                socket: socket_of(of),
+                containers: Arc::clone(&self.containers),
+                assignment: self.assignment.clone(),
+                routes: PeerRoutes {
+                    holders: Arc::clone(&self.holders),
+                    dialer: Arc::clone(&of.settings.peers),
+                },
+                applied: tokio::sync::Mutex::default(),
+                starts: watch::Sender::default(),
+                directory: watch::Sender::default(),
+            }));
+        }
+        Ok(())
+    }
+
+    /// The holder has the allocation's label, so it was deleted with the containers of the tasks.
+    async fn release(&self, allocation: &HookedAllocation<'_>) -> Result<(), HookError> {
+        self.holders.lock().remove(&allocation.allocation().id);
+        match tokio::fs::remove_file(socket_of(allocation.context)).await {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error.into()),
+            _ => Ok(()),
+        }
+    }
 }
 
 /// The agent's side of a shared network.
-pub(super) struct SharedNetwork {
+struct SharedNetwork {
     /// The socket of its holder.
-    pub socket: PathBuf,
+    socket: PathBuf,
+    containers: Arc<ContainerDrivers>,
+    assignment: watch::Receiver<Arc<NodeAssignment>>,
+    routes: PeerRoutes,
     /// The rules and names that were last applied. Its lock covers every change of the holder.
     applied: tokio::sync::Mutex<Option<(Vec<PeerRule>, String)>>,
     /// Changes when a task is about to start.
@@ -93,24 +136,10 @@ pub(super) struct SharedNetwork {
     directory: watch::Sender<GroupDirectory>,
 }
 
-impl SharedNetwork {
-    /// Makes it, without a holder.
-    pub fn new(of: &AllocationContext) -> Self {
-        Self {
-            socket: socket_of(of),
-            applied: tokio::sync::Mutex::default(),
-            starts: watch::Sender::default(),
-            directory: watch::Sender::default(),
-        }
-    }
-
-    /// Prepares the network for a task, and returns the task's hosts file. All names work from its first instruction on.
-    pub async fn join(
-        &self,
-        drivers: &ContainerDrivers,
-        engine: &Arc<EngineClient>,
-        task: &TaskContext,
-    ) -> Result<PathBuf, TaskSetupError> {
+#[async_trait]
+impl GroupNetwork for SharedNetwork {
+    async fn join(&self, task: &TaskContext) -> Result<PathBuf, TaskSetupError> {
+        let engine = &self.containers.engine().await?;
         let extra = arguments::extra_hosts(ContainerOptions(&task.spec.config)).map_err(invalid)?;
         let mut applied = self.applied.lock().await;
         let description = match HolderRequest::Describe.send(&self.socket).await {
@@ -118,12 +147,12 @@ impl SharedNetwork {
             Err(error) if is_gone(&error) => Box::pin(self.start_holder(engine, task)).await?,
             Err(error) => return Err(recoverable(format!("The group's network is not responding: {error}"))),
         };
-        let (folder, fixed) = (super::task_files(task), fixed_hosts(&description, &extra));
+        let (folder, fixed) = (containers::task_files(task), fixed_hosts(&description, &extra));
         let hosts = folder.join(HOSTS_FILE);
         blocking(move || {
             // A new file, because the task's last run may have changed the old one's mode.
             drop(std::fs::remove_file(folder.join(HOSTS_FILE)));
-            super::write_private(&folder.join(FIXED_HOSTS_FILE), &fixed)
+            containers::write_private(&folder.join(FIXED_HOSTS_FILE), &fixed)
                 .and_then(|()| std::fs::write(folder.join(HOSTS_FILE), &fixed))
                 .and_then(|()| std::fs::set_permissions(folder.join(HOSTS_FILE), Permissions::from_mode(0o644)))
                 .map_err(unwritable)
@@ -131,10 +160,39 @@ impl SharedNetwork {
         .await?;
         *applied = None;
         self.starts.send_replace(());
-        self.apply(drivers, &task.of, &mut applied).await?;
+        self.apply(&task.of, &mut applied).await?;
         Ok(hosts)
     }
 
+    async fn keep(&self, of: &AllocationContext, listening: &watch::Sender<Vec<u16>>) {
+        let (mut starts, mut connections) = (self.starts.subscribe(), PeerConnections::default());
+        let publish = |ports: Vec<u16>| {
+            listening.send_if_modified(|old| std::mem::replace(old, ports.clone()) != ports);
+        };
+        loop {
+            starts.mark_unchanged();
+            let following = async {
+                let Err(error) = self.follow_holder(of, &mut connections, &publish).await else {
+                    return;
+                };
+                if is_gone(&error) {
+                    publish(Vec::new());
+                    if self.clean_up(of).await {
+                        return std::future::pending().await;
+                    }
+                }
+                tokio::time::sleep(RETRY_TIME).await;
+            };
+            // A new request makes the holder check the ports often again.
+            tokio::select! {
+                () = Box::pin(following) => {}
+                _ = starts.changed() => {}
+            }
+        }
+    }
+}
+
+impl SharedNetwork {
     /// Starts the holder, and returns its description of the network.
     async fn start_holder(&self, engine: &Arc<EngineClient>, task: &TaskContext) -> Result<String, TaskSetupError> {
         let failed = "start the group's network";
@@ -153,7 +211,7 @@ impl SharedNetwork {
                 .map_err(|error| error.during(failed))?;
         }
         let name = identity::holder_name(&task.of);
-        super::create(engine, &command, &name, &task.of.allocation.ports, failed).await?;
+        containers::create(engine, &command, &name, &task.of.allocation.ports, failed).await?;
         let answered = tokio::time::timeout(QUESTION_TIME, async {
             let mut backoff = Backoff::new(Duration::from_millis(2), RETRY_TIME);
             loop {
@@ -182,14 +240,13 @@ impl SharedNetwork {
     /// Brings the rules and the hosts files up to date with the assignment.
     async fn apply(
         &self,
-        drivers: &ContainerDrivers,
         of: &AllocationContext,
         applied: &mut Option<(Vec<PeerRule>, String)>,
     ) -> Result<(), TaskSetupError> {
-        if !has_names(of) {
+        if !of.has_group_names() {
             return Ok(());
         }
-        let directory = GroupDirectory::of(of, &drivers.assignment.borrow());
+        let directory = GroupDirectory::of(of, &self.assignment.borrow());
         let (rules, names) = (directory.rules(), directory.hosts());
         self.directory.send_replace(directory);
         let old = applied.take();
@@ -202,52 +259,19 @@ impl SharedNetwork {
             })?;
         }
         if old.is_none_or(|(_, old)| old != names) {
-            let (folder, names) = (super::allocation_files(of), names.clone());
+            let (folder, names) = (containers::allocation_files(of), names.clone());
             blocking(move || write_names(&folder, &names).map_err(unwritable)).await?;
         }
         *applied = Some((rules, names));
         Ok(())
     }
 
-    /// Follows the holder, whenever there is one, until the future is dropped.
-    pub async fn keep(
-        &self,
-        drivers: &Arc<ContainerDrivers>,
-        of: &AllocationContext,
-        listening: &watch::Sender<Vec<u16>>,
-    ) {
-        let (mut starts, mut connections) = (self.starts.subscribe(), PeerConnections::default());
-        let publish = |ports: Vec<u16>| {
-            listening.send_if_modified(|old| std::mem::replace(old, ports.clone()) != ports);
-        };
-        loop {
-            starts.mark_unchanged();
-            let following = async {
-                let Err(error) = self.follow_holder(drivers, of, &mut connections, &publish).await else {
-                    return;
-                };
-                if is_gone(&error) {
-                    publish(Vec::new());
-                    if self.clean_up(drivers, of).await {
-                        return std::future::pending().await;
-                    }
-                }
-                tokio::time::sleep(RETRY_TIME).await;
-            };
-            // A new request makes the holder check the ports often again.
-            tokio::select! {
-                () = Box::pin(following) => {}
-                _ = starts.changed() => {}
-            }
-        }
-    }
-
     /// Deletes the remains of a holder that has ended. Returns true if there is no holder and nothing is left.
-    async fn clean_up(&self, drivers: &ContainerDrivers, of: &AllocationContext) -> bool {
+    async fn clean_up(&self, of: &AllocationContext) -> bool {
         let _changing = self.applied.lock().await;
         match HolderRequest::Describe.send(&self.socket).await {
             Err(error) if error.kind() == io::ErrorKind::NotFound => true,
-            Err(error) if is_gone(&error) => match drivers.engine().await {
+            Err(error) if is_gone(&error) => match self.containers.engine().await {
                 Ok(engine) => self.remove_members(&engine, of).await.is_ok(),
                 Err(_) => false,
             },
@@ -258,25 +282,26 @@ impl SharedNetwork {
     /// Reports the ports, forwards connections and follows the assignment, until the holder fails.
     async fn follow_holder(
         &self,
-        drivers: &Arc<ContainerDrivers>,
         of: &AllocationContext,
         connections: &mut PeerConnections,
         publish: &(dyn Fn(Vec<u16>) + Sync),
     ) -> io::Result<()> {
-        let reports = HolderRequest::KeepAlive(has_names(of)).send(&self.socket).await?;
+        let reports = HolderRequest::KeepAlive(of.has_group_names())
+            .send(&self.socket)
+            .await?;
         let reporting = async |mut reports: HolderAnswer| loop {
             publish(reports.ports().await?);
         };
-        if !has_names(of) {
+        if !of.has_group_names() {
             return reporting(reports).await;
         }
         let listener = HolderRequest::Listen.send(&self.socket).await?.into_socket()?;
         let listener = tokio::net::TcpListener::from_std(listener.into())?;
         let following = async {
-            let mut assignment = drivers.assignment.clone();
+            let mut assignment = self.assignment.clone();
             loop {
                 assignment.mark_unchanged();
-                let applied = self.apply(drivers, of, &mut *self.applied.lock().await).await;
+                let applied = self.apply(of, &mut *self.applied.lock().await).await;
                 applied.map_err(io::Error::other)?;
                 assignment.changed().await.map_err(io::Error::other)?;
             }
@@ -285,7 +310,7 @@ impl SharedNetwork {
             biased;
             result = following => result,
             result = reporting(reports) => result,
-            () = connections.serve(drivers, listener, &self.directory) => Ok(()),
+            () = connections.serve(&self.routes, listener, &self.directory) => Ok(()),
         }
     }
 }
@@ -352,9 +377,9 @@ fn holder_command(engine: &EngineClient, task: &TaskContext) -> Result<CommandLi
         .map(|path| (Path::new(path), *path))
         .chain([(&*program, "/revoada")])
     {
-        super::mounts::add_own(source, target, true, &mut flags).map_err(invalid)?;
+        containers::mounts::add_own(source, target, true, &mut flags).map_err(invalid)?;
     }
-    super::mounts::add_own(&folder, SOCKET_FOLDER, false, &mut flags).map_err(invalid)?;
+    containers::mounts::add_own(&folder, SOCKET_FOLDER, false, &mut flags).map_err(invalid)?;
     let mut command = engine.command(&["run", "--detach", "--rm"]);
     command.arguments.extend(flags.0);
     if engine.is_podman {
@@ -390,4 +415,19 @@ fn settings_flags(task: &TaskContext, flags: &mut EngineFlags) -> Result<(), Str
     let mac_address = options.text("mac_address")?.or(options.text("static_mac")?);
     flags.set_each("mac-address", mac_address.as_slice());
     flags.resolver(task, options)
+}
+
+/// Runs `revoada task network SOCKET`, the holder of an allocation's network.
+pub(crate) fn holder_main(arguments: &[OsString]) -> ExitCode {
+    let [socket] = arguments else {
+        eprintln!("usage: revoada task network SOCKET");
+        return ExitCode::from(2);
+    };
+    match holder::serve(Path::new(socket)) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("cannot serve {}: {error}", socket.display());
+            ExitCode::FAILURE
+        }
+    }
 }

@@ -22,7 +22,7 @@ const NAME: &[u8] = b"revoada\0";
 
 /// The fate of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
-pub(super) enum PeerVerdict {
+pub(crate) enum PeerVerdict {
     /// The agent gets it.
     Forward,
     /// Its first packet is dropped, so that the client's kernel tries again.
@@ -33,7 +33,7 @@ pub(super) enum PeerVerdict {
 
 /// A rule for TCP connections. The first one that matches applies.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(super) struct PeerRule {
+pub(crate) struct PeerRule {
     /// Their destination.
     pub address: Ipv4Addr,
     /// Their port; none for all.

@@ -8,9 +8,9 @@ use std::net::Ipv4Addr;
 
 use revoada_scheduler::{JobSpec, META_ALIASES, NodeAssignment, PeerAllocation, WorkId};
 
-use super::arguments::is_host_name;
 use super::holder::PORTS_MAX;
 use super::nftables::{PROXY, PeerRule, PeerVerdict, RULES_MAX};
+use crate::containers::arguments::is_host_name;
 use crate::task::AllocationContext;
 
 /// A group of the job, as an allocation sees it.
@@ -26,7 +26,7 @@ struct NamedGroup {
 
 /// The groups of an allocation's job, by their addresses.
 #[derive(Debug, Default)]
-pub(super) struct GroupDirectory(BTreeMap<Ipv4Addr, NamedGroup>);
+pub(crate) struct GroupDirectory(BTreeMap<Ipv4Addr, NamedGroup>);
 
 impl GroupDirectory {
     /// Collects the groups of the job's newest version that the node has, and those that run.

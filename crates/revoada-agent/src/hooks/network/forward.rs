@@ -6,21 +6,22 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddrV4;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt as _;
+use parking_lot::Mutex;
 use revoada_net::byte_stream::ByteStream;
 use revoada_scheduler::WorkId;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::ContainerDrivers;
 use super::holder::HolderRequest;
 use super::names::GroupDirectory;
 use crate::duplex;
+use crate::settings::PeerDialer;
 
 /// The most connections from one allocation at a time. Further ones wait in the listener's queue.
 const CONNECTIONS_MAX: usize = 1_024;
@@ -30,6 +31,15 @@ const DIAL_TIME: Duration = Duration::from_secs(5);
 const ATTEMPTS_MAX: usize = 4;
 /// Time for which a connection outlasts the decision to stop the allocation at its other end.
 const LAST_ANSWERS_TIME: Duration = Duration::from_secs(30);
+
+/// The ways to other allocations.
+#[derive(Clone)]
+pub(super) struct PeerRoutes {
+    /// The sockets of the holders on this node, by allocation.
+    pub holders: Arc<Mutex<BTreeMap<WorkId, PathBuf>>>,
+    /// The way to those on other nodes.
+    pub dialer: PeerDialer,
+}
 
 /// The connections of an allocation. Dropping it closes them.
 #[derive(Default)]
@@ -43,7 +53,7 @@ impl PeerConnections {
     /// Forwards the connections of a listener until the future is dropped, which leaves them open.
     pub async fn serve(
         &mut self,
-        drivers: &Arc<ContainerDrivers>,
+        routes: &PeerRoutes,
         mut listener: TcpListener,
         directory: &watch::Sender<GroupDirectory>,
     ) {
@@ -58,14 +68,14 @@ impl PeerConnections {
             let turn = self.turns.entry(*destination.ip()).or_default();
             *turn = turn.wrapping_add(1);
             let targets = directory.borrow().targets(*destination.ip(), destination.port(), *turn);
-            let forwarding = forward(Arc::clone(drivers), client, destination, targets, directory.subscribe());
+            let forwarding = forward(routes.clone(), client, destination, targets, directory.subscribe());
             self.open.spawn(Box::pin(forwarding));
         }
     }
 }
 
 async fn forward(
-    drivers: Arc<ContainerDrivers>,
+    routes: PeerRoutes,
     mut client: TcpStream,
     destination: SocketAddrV4,
     targets: Vec<WorkId>,
@@ -73,7 +83,7 @@ async fn forward(
 ) {
     drop(client.set_nodelay(true));
     for target in targets.into_iter().take(ATTEMPTS_MAX) {
-        let dialing = tokio::time::timeout(DIAL_TIME, dial(&drivers, target, destination.port()));
+        let dialing = tokio::time::timeout(DIAL_TIME, dial(&routes, target, destination.port()));
         let mut server = match dialing.await.unwrap_or_else(|late| Err(late.into())) {
             Ok(server) => server,
             Err(error) => {
@@ -97,12 +107,8 @@ async fn forward(
     let _ = rustix::net::sockopt::set_socket_linger(&client, Some(Duration::ZERO));
 }
 
-async fn dial(drivers: &ContainerDrivers, target: WorkId, port: u16) -> io::Result<Box<dyn ByteStream>> {
-    let local = drivers
-        .networks
-        .lock()
-        .get(&target)
-        .map(|network| network.socket.clone());
+async fn dial(routes: &PeerRoutes, target: WorkId, port: u16) -> io::Result<Box<dyn ByteStream>> {
+    let local = routes.holders.lock().get(&target).cloned();
     if let Some(socket) = local {
         return connect_inside(&socket, port).await;
     }
@@ -111,7 +117,7 @@ async fn dial(drivers: &ContainerDrivers, target: WorkId, port: u16) -> io::Resu
     let response_body = futures::stream::once(take).flat_map(|body| body.unwrap_or_default().into_data_stream());
     let duplex::BodyDuplex { stream, outgoing: body } = duplex::stream_of(axum::body::Body::from_stream(response_body));
     let request = axum::http::Request::post(format!("/v1/client/allocation/{target}/connect?port={port}"));
-    let response = (drivers.settings.peers)(request.body(body).map_err(io::Error::other)?).await?;
+    let response = (routes.dialer)(request.body(body).map_err(io::Error::other)?).await?;
     if !response.status().is_success() {
         return Err(io::Error::other(format!("its node answered {}", response.status())));
     }
