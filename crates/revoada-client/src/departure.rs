@@ -1,6 +1,7 @@
 //! Drains and removals, which the leader grants once nothing blocks them.
 
 use hyper::Method;
+use revoada_core::FeatureLevel;
 use revoada_core::error::ErrorKind;
 use revoada_core::text::byte_size;
 use revoada_store::admin::RoleRequest;
@@ -23,12 +24,18 @@ impl Client {
     /// Drains or removes a node, or returns what that has to wait for: call it again then. With `wait`, a request that is
     /// granted returns when it is done.
     pub async fn depart(&self, node: &str, departure: Departure, wait: bool) -> Result<DepartureProgress, ClientError> {
+        // A new node below level 7 also checks the plain request, so only the new route can force a removal there.
+        let is_forced = departure == Departure::ForcedRemove;
         if let Some(path) = departure_path(node, departure) {
-            let mut request = self.change(Method::POST, path.flag("wait", wait).build());
-            request.timeout = self.options().long_answer_timeout;
-            match self.json(request).await {
-                Err(error) if lacks_route(&error, departure) => {}
-                answer => return answer,
+            let has_route = self.has_departure_routes().await?;
+            if has_route || is_forced {
+                let mut request = self.change(Method::POST, path.flag("wait", wait).build());
+                request.timeout = self.options().long_answer_timeout;
+                match self.json(request).await {
+                    // An older node refuses the parameter `force`, or any user but an administrator.
+                    Err(error) if !has_route && matches!(error.kind(), ErrorKind::Invalid | ErrorKind::Denied) => {}
+                    answer => return answer,
+                }
             }
         }
         let blockers = self.blockers_before_0_8(node, departure).await?;
@@ -39,7 +46,16 @@ impl Client {
         Ok(DepartureProgress::Granted(granted))
     }
 
-    /// Asks a node of version 0.7.0 or older, which leaves these checks to its clients.
+    /// Returns true if the feature level shows that every node has the routes. An untrusted node has neither them nor a status.
+    async fn has_departure_routes(&self) -> Result<bool, ClientError> {
+        match self.status().await {
+            Ok(status) => Ok(status.cluster.feature_level >= Some(FeatureLevel::REMOVAL_BLOCKERS.number())),
+            Err(error) if error.kind() == ErrorKind::Denied => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Makes the checks that a node of version 0.7.0 or older leaves to its clients.
     async fn blockers_before_0_8(
         &self,
         node: &str,
@@ -59,7 +75,10 @@ impl Client {
                 left.map(|left| left.pods.into_iter().map(|pod| blocker("kubernetes", pod, 1)).collect())
             }
             Departure::Remove => self.last_copies(&[node]).await.map(|last| {
-                let what = format!("other nodes to copy {} of files and images", byte_size(last.size_bytes));
+                let what = format!(
+                    "other nodes to copy {} of files and images whose last copies {node} has",
+                    byte_size(last.size_bytes)
+                );
                 Vec::from_iter((last.blobs > 0).then(|| blocker("content", what, last.blobs)))
             }),
         };
@@ -76,11 +95,4 @@ impl Client {
             blockers => blockers,
         }
     }
-}
-
-/// Returns true if an error may come from an older node, or from an untrusted one. These do not know the route and its
-/// parameter `force`, and allow only administrators to call a route that they do not know.
-fn lacks_route(error: &ClientError, departure: Departure) -> bool {
-    matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Denied)
-        || (departure == Departure::ForcedRemove && error.kind() == ErrorKind::Invalid)
 }

@@ -81,6 +81,9 @@ pub enum BootError {
     /// The storage backend cannot be opened.
     #[error("cannot open the storage backend")]
     Backend(#[source] Box<dyn std::error::Error + Send + Sync>),
+    /// A subsystem in another crate cannot start. Its error says which, and why.
+    #[error(transparent)]
+    Subsystem(#[from] Box<dyn std::error::Error + Send + Sync>),
     /// A TCP port cannot be opened.
     #[error("cannot listen on {address}{hint}")]
     Listen {

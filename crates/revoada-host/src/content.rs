@@ -18,7 +18,7 @@ use axum::Router;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use revoada_attest::NodeId;
-use revoada_content::{ContentService, ContentSettings, answer_record_read};
+use revoada_content::{ContentPeers as _, ContentService, ContentSettings, answer_record_read};
 use revoada_core::error::ErrorKind;
 use revoada_core::text::{byte_size, counted};
 use revoada_core::{Digest, FeatureLevel};
@@ -44,6 +44,7 @@ use crate::listen::ListenerOrigins;
 /// The content and the registry of a trusted node.
 pub(crate) struct NodeContent {
     keyspace: Arc<RaftKeyspace>,
+    peers: Arc<MemberPeers>,
     service: ContentService,
     registry: ImageRegistry,
     /// The address of the registry, unless that is off.
@@ -62,16 +63,17 @@ impl NodeContent {
         let (config, consensus) = (&host.options.config, node.member.consensus().clone());
         let folder = config.folder.join(CONTENT_FOLDER);
         let site = config.site(node.cluster_file.initial_members().get(&node.member.transport().id()));
+        let peers = Arc::new(MemberPeers::new(
+            node.member,
+            node.view.clone(),
+            site.zone.unwrap_or_default(),
+            revoada_node::member::judgement(node.cluster_file).warm_up(),
+        ));
         let settings = ContentSettings {
             folder: folder.clone(),
             strategy: node.cluster_file.declaration().strategy().content.clone(),
             keyspace: node.keyspace.clone(),
-            peers: Arc::new(MemberPeers::new(
-                node.member,
-                node.view.clone(),
-                site.zone.unwrap_or_default(),
-                revoada_node::member::judgement(node.cluster_file).warm_up(),
-            )),
+            peers: peers.clone(),
             needs: Arc::new(DeclaredImages::new(node, host.resources.clone())),
             feature_level: Arc::new(move || consensus.read(|state| state.feature_level())),
             clock_ms: node.clock_ms.clone(),
@@ -91,6 +93,7 @@ impl NodeContent {
         });
         Ok(Some(Self {
             keyspace: node.keyspace.clone(),
+            peers,
             service,
             registry,
             address: config.registry.clone().unwrap_or_default().address(),
@@ -208,8 +211,9 @@ impl Subsystem for NodeContent {
         let blocker = DepartureBlocker {
             subsystem: self.name().to_owned(),
             what: format!(
-                "other nodes to copy {} of files and images whose last copies this node has",
-                byte_size(last.size_bytes)
+                "other nodes to copy {} of files and images whose last copies {} has",
+                byte_size(last.size_bytes),
+                self.peers.name(&node)
             ),
             remaining: last.blobs,
         };

@@ -29,4 +29,7 @@ pub(crate) struct HostContext<'a> {
     /// The etcd API, if the node serves it.
     pub etcd: Option<EtcdRequestHandler>,
     pub gateway: KubernetesGateway,
+    /// The hooks that subsystems add for the agent, in the order in which they prepare an allocation.
+    #[cfg(feature = "jobs")]
+    pub hooks: Vec<Arc<dyn revoada_jobs::AllocationHook>>,
 }

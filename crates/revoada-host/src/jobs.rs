@@ -18,8 +18,8 @@ use revoada_core::declaration::{FaceSpec, UpstreamRegistry};
 use revoada_core::error::ErrorKind;
 use revoada_core::placement::NodeSite;
 use revoada_jobs::{
-    AgentSettings, HostVolume, JobsService, JobsSettings, LeaderSettings, LoopbackRegistry, NOMAD_PATH, WorkId,
-    WorkRoster,
+    AgentSettings, AllocationHook, HostVolume, JobsService, JobsSettings, LeaderSettings, LoopbackRegistry, NOMAD_PATH,
+    WorkId, WorkRoster,
 };
 use revoada_node::subsystem::{Subsystem, SubsystemContext, SubsystemStop};
 use revoada_rpc::NodeRpc;
@@ -55,6 +55,7 @@ pub(crate) struct AgentPlace<'a> {
     pub rpc: NodeRpc,
     pub roster: Arc<dyn WorkRoster>,
     pub upstreams: MirroredRegistries,
+    pub hooks: Vec<Arc<dyn AllocationHook>>,
 }
 
 impl NodeJobs {
@@ -75,6 +76,7 @@ impl NodeJobs {
             address: node.member.address().get().ip(),
             rpc: node.rpc.clone(),
             roster: host.roster.clone(),
+            hooks: std::mem::take(&mut host.hooks),
             upstreams: Arc::new(move || content.upstream_registries()),
         };
         let leader = LeaderSettings {
@@ -109,8 +111,7 @@ impl NodeJobs {
         };
         let settings = JobsSettings {
             agent: agent_settings(&place, place.rpc.me(), &folder).map_err(failed)?,
-            // The hooks of other subsystems, which prepare each allocation in this order.
-            hooks: vec![],
+            hooks: place.hooks,
             rpc: place.rpc,
             roster: place.roster,
             leader,

@@ -67,8 +67,15 @@ impl KubernetesHost {
 fn left(left: Result<PodsLeft, KubernetesClientError>) -> Response {
     match left {
         Ok(left) => Json(left).into_response(),
-        Err(error @ KubernetesClientError::Alone(_)) => refused(ErrorKind::Conflict, &error.to_string()),
-        Err(error) => refused(ErrorKind::Unavailable, &error.to_string()),
+        Err(error) => refused(kind_of(&error), &error.to_string()),
+    }
+}
+
+/// Returns the kind of an error of an eviction. Waiting does not help Pods that have no controller.
+pub(super) const fn kind_of(error: &KubernetesClientError) -> ErrorKind {
+    match error {
+        KubernetesClientError::Alone(_) => ErrorKind::Conflict,
+        _ => ErrorKind::Unavailable,
     }
 }
 

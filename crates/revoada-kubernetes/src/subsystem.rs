@@ -9,14 +9,12 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, ready};
 use revoada_attest::{NodeId, NodeKey};
-use revoada_core::error::ErrorKind;
 use revoada_mesh::consensus::{Consensus, ProposeError};
 use revoada_node::subsystem::{ComponentApi, LeaderRefusal, Subsystem, SubsystemRequest};
 use revoada_store::HealthCheck;
 use revoada_store::admin::departure::{Departure, DepartureBlocker};
 use tokio_util::sync::CancellationToken;
 
-use super::api::KubernetesClientError;
 use super::health::KubernetesApiHealth;
 use super::keeper::{self, BootstrapCredentialsCache};
 use super::{Kubernetes, forwarding};
@@ -96,16 +94,16 @@ impl Subsystem for KubernetesSubsystem {
         let Some(running) = self.running.as_ref().filter(|_| departure == Departure::Drain) else {
             return Ok(Vec::new());
         };
-        let left = running.host.evict_pods(&node.to_string()).await.map_err(|error| {
-            let kind = match error {
-                KubernetesClientError::Alone(_) => ErrorKind::Conflict,
-                _ => ErrorKind::Unavailable,
-            };
-            LeaderRefusal::new(
-                kind,
-                format!("{error}; `revoada drain --keep-pods` leaves the Pods on the node"),
-            )
-        })?;
+        let left = running
+            .host
+            .evict_pods_with_keys(node)
+            .await
+            .map_err(|LeaderRefusal { kind, why }| {
+                LeaderRefusal::new(
+                    kind,
+                    format!("{why}; `revoada drain --keep-pods` leaves the Pods on the node"),
+                )
+            })?;
         let blocker = |what| DepartureBlocker {
             subsystem: self.name().to_owned(),
             what,

@@ -290,5 +290,7 @@ fn host_context<'a>(
         components: working.components.clone(),
         etcd: etcd.map(|etcd| etcd.handler.clone()),
         gateway: Default::default(),
+        #[cfg(feature = "jobs")]
+        hooks: Vec::new(),
     }
 }

@@ -51,6 +51,7 @@ impl UntrustedWork<'_> {
             rpc: rpc.clone(),
             roster,
             upstreams: self.upstreams(),
+            hooks: Vec::new(),
         };
         subsystems.add(NodeJobs::start_agent(place, None).await?);
         #[cfg(feature = "content")]

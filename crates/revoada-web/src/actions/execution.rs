@@ -121,13 +121,12 @@ async fn depart(
         };
         if Instant::now() >= deadline {
             let awaited: Vec<String> = blockers.into_iter().map(|blocker| blocker.what).collect();
-            let to_cancel = if request == RoleRequest::Drain {
-                ", or restore it"
-            } else {
-                ""
+            let otherwise = match request {
+                RoleRequest::Drain => "restore it".to_owned(),
+                _ => format!("discard its data with `revoada remove {node} --force`"),
             };
             let message = format!(
-                "{node} is not {} yet: {} it again later{to_cancel}. It is waiting for {}",
+                "{node} is not {} yet: {} it again later, or {otherwise}. It is waiting for {}",
                 request.participle(),
                 request.name(),
                 listed(&awaited)

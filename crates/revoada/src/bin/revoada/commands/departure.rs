@@ -29,6 +29,7 @@ pub async fn until_granted(
     let is_drain = departure == Departure::Drain;
     let mut awaited: Vec<DepartureBlocker> = Vec::new();
     let (mut answered, mut progressed) = (Instant::now(), Instant::now());
+    let (mut has_noted_outage, mut unknown) = (false, None);
     loop {
         let outage_max = match departure {
             Departure::Drain => OUTAGE_MAX,
@@ -54,7 +55,20 @@ pub async fn until_granted(
                 }
                 awaited = blockers;
             }
-            Err(error) if error.kind() == ErrorKind::Unavailable && answered.elapsed() < outage_max => {}
+            Err(error) if is_passing(&error, &awaited) && answered.elapsed() < outage_max => {
+                if is_drain && !std::mem::replace(&mut has_noted_outage, true) {
+                    note(format!(
+                        "trying again for {} s: {}",
+                        OUTAGE_MAX.as_secs(),
+                        error.failure.message
+                    ));
+                }
+                if error.kind() == ErrorKind::OutcomeUnknown {
+                    unknown = Some(error);
+                }
+            }
+            // The attempt whose outcome is unknown may have removed the node.
+            Err(error) if error.kind() == ErrorKind::NotFound => return Err(unknown.unwrap_or(error)),
             Err(error) => return Err(error),
         }
         if !is_drain && progressed.elapsed() >= PROGRESS_LIMIT {
@@ -69,6 +83,11 @@ pub async fn until_granted(
         }
         sleep(PAUSE).await;
     }
+}
+
+/// Returns true if an error may be due to a change of the leader. A request that was blocked is safe to repeat.
+fn is_passing(error: &CliError, awaited: &[DepartureBlocker]) -> bool {
+    error.kind() == ErrorKind::Unavailable || (error.kind() == ErrorKind::OutcomeUnknown && !awaited.is_empty())
 }
 
 fn remaining(blockers: &[DepartureBlocker]) -> u64 {
@@ -86,8 +105,10 @@ mod tests {
     async fn removal(interval: Duration) -> Result<(), ErrorKind> {
         let start = Instant::now();
         let attempt = async || {
-            if matches!(start.elapsed().as_secs(), 0 | 60..120) {
-                return Err(CliError::new(ErrorKind::Unavailable, "no leader"));
+            match start.elapsed().as_secs() {
+                59 => return Err(CliError::new(ErrorKind::OutcomeUnknown, "the leader has died")),
+                0 | 60..120 => return Err(CliError::new(ErrorKind::Unavailable, "no leader")),
+                _ => {}
             }
             let answer = match 3_u64.saturating_sub(start.elapsed().as_secs() / interval.as_secs()) {
                 0 => json!({"granted": {"node": "node-1", "done": true}}),
