@@ -16,7 +16,8 @@ use revoada_net::backoff::Backoff;
 use revoada_net::byte_stream::ByteStream;
 use revoada_net::task;
 use revoada_scheduler::{
-    Allocation, AllocationState, ClientStatus, DesiredStatus, JobVersion, NodeAssignment, NodeFingerprint, WorkId,
+    Allocation, AllocationState, ClientStatus, DesiredStatus, JobVersion, NodeAssignment, NodeFingerprint,
+    VolumeReport, VolumeSizes, WorkId,
 };
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -27,7 +28,7 @@ use crate::checks::CheckResult;
 use crate::containers::ContainerDrivers;
 use crate::driver::RunningTask;
 use crate::hooks::network::{self, NetworkHook};
-use crate::hooks::volumes::VolumeHook;
+use crate::hooks::volumes::{NodeVolumes, VolumeHook};
 use crate::hooks::{AllocationHook, HookList};
 use crate::settings::AgentSettings;
 use crate::supervisor::halt;
@@ -124,12 +125,14 @@ impl NodeAgent {
         let (stored, machine) = found.await?;
         let assignment = watch::Sender::default();
         let containers = ContainerDrivers::new(Arc::clone(&settings));
+        let volumes = NodeVolumes::new(&settings, &containers, assignment.subscribe());
         let own_hooks: [Arc<dyn AllocationHook>; _] = [
             Arc::new(NetworkHook::new(&containers, assignment.subscribe())),
-            Arc::new(VolumeHook),
+            Arc::new(VolumeHook(Arc::clone(&volumes))),
         ];
         let shared = Arc::new(AgentShared {
             containers,
+            volumes,
             hooks: HookList(own_hooks.into_iter().chain(hooks).collect()),
             settings,
             assignment,
@@ -150,6 +153,11 @@ impl NodeAgent {
         let agent = Self { shared, private };
         let (detected, first) = tokio::sync::oneshot::channel();
         agent.spawn(Box::pin(driver_detection::run(Arc::clone(&agent.shared), detected)));
+        let shared = Arc::clone(&agent.shared);
+        agent.spawn(Box::pin(async move {
+            let keep = shared.volumes.keep(shared.fingerprint.subscribe());
+            shared.detached.run_until_cancelled(keep).await;
+        }));
         for (id, stored) in stored {
             match stored.and_then(|stored| AllocationRunner::new(&agent.shared, stored)) {
                 Some(runner) => agent.add(runner),
@@ -299,6 +307,16 @@ impl NodeAgent {
     /// have counts as complete.
     pub fn states(&self) -> watch::Receiver<BTreeMap<WorkId, Arc<AllocationState>>> {
         self.shared.states.subscribe()
+    }
+
+    /// Returns the volumes of its engine; none until that has answered. A volume is in it before its task runs.
+    pub fn volumes(&self) -> watch::Receiver<Option<Arc<VolumeReport>>> {
+        self.shared.volumes.report()
+    }
+
+    /// Measures its recorded volumes.
+    pub(crate) async fn volume_sizes(&self) -> VolumeSizes {
+        self.shared.volumes.sizes().await
     }
 
     /// Ends the agent's own tasks. The supervisors keep their tasks for [`revoada_scheduler::limits::TASKS_OUTLIVE_NODE`].

@@ -56,6 +56,9 @@ const PROCESS_FILE: &str = "process";
 /// The named pipe there that is the input of an interactive container.
 const INPUT_FILE: &str = "input";
 
+/// The first and the longest pause of a task that waits for the engine.
+const ENGINE_RETRY: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(3));
+
 /// The drivers `docker` and `podman` of a node.
 pub(crate) struct ContainerDrivers {
     settings: Arc<AgentSettings>,
@@ -116,8 +119,7 @@ impl ContainerDrivers {
             Err(reason) => reason,
             Ok(engine) => {
                 for name in DRIVER_NAMES {
-                    let kind = DRIVER_NAMES[usize::from(engine.is_podman)];
-                    for (suffix, value) in [("", "1"), (".version", &engine.version), (".engine", kind)] {
+                    for (suffix, value) in [("", "1"), (".version", &engine.version), (".engine", engine.kind())] {
                         fingerprint
                             .attributes
                             .insert(format!("driver.{name}{suffix}"), value.to_owned());
@@ -135,11 +137,30 @@ impl ContainerDrivers {
     }
 
     async fn problem_of(&self, engine: &EngineClient) -> Option<String> {
-        // The label is one that no container has, so the answer is short however many there are.
-        let answer = engine.ask(&["ps", "--quiet", "--filter=label=dev.revoada.none"]).await;
+        let answer = ping(engine).await;
         let has_hung = engine.has_hung.swap(false, Ordering::Relaxed);
         let late = || format!("{} timed out", engine.program.display());
         answer.err().map(|error| error.message).or_else(|| has_hung.then(late))
+    }
+
+    /// Returns true if this agent has had containers, in an engine that has not answered since its start.
+    pub fn awaits_engine(&self) -> bool {
+        !self.engine.initialized() && EngineClient::recorded(&self.settings.folder).is_some()
+    }
+
+    /// Waits until an engine that is installed answers. Returns true if it did not at first.
+    async fn wait_for_engine(&self, progress: TaskProgress<'_>) -> bool {
+        let (mut pauses, mut has_waited) = (ENGINE_RETRY, false);
+        loop {
+            let problem = match self.find_engine().await {
+                Ok(engine) => ping(engine).await.err().map(|error| error.message),
+                Err(reason) => reason,
+            };
+            let Some(problem) = problem else { return has_waited };
+            progress(format!("Waiting for the container engine: {problem}"));
+            has_waited = true;
+            pauses.wait().await;
+        }
     }
 
     /// Returns the driver for both names.
@@ -163,32 +184,7 @@ impl ContainerDrivers {
         }
     }
 
-    /// Returns the first process and the id of a task's container, and records them. Returns none before it has started.
-    async fn process_of(&self, task: &TaskContext) -> Option<String> {
-        let name = identity::container_name(&task.of, &task.spec.name);
-        let question = [
-            "container",
-            "inspect",
-            "--format={{.State.Status}} {{.State.Pid}} {{.Id}}",
-            &name,
-        ];
-        let answer = self.engine().await.ok()?.ask(&question).await.ok()?;
-        let (status, process) = answer.split_once(' ')?;
-        if matches!(status, "configured" | "created" | "initialized") {
-            return None;
-        }
-        drop(tokio::fs::write(task_files(task).join(PROCESS_FILE), process).await);
-        Some(process.to_owned())
-    }
-}
-
-#[async_trait]
-impl TaskDriver for ContainerDrivers {
-    fn has_own_root(&self) -> bool {
-        true
-    }
-
-    async fn prepare(
+    async fn create_container(
         &self,
         task: &TaskContext,
         resources: &AllocationResources,
@@ -212,8 +208,7 @@ impl TaskDriver for ContainerDrivers {
         let kept = mounts::kept_folders(task, &image.data_folders).map_err(invalid)?;
         if !kept.is_empty() {
             progress(format!(
-                "The image keeps data in {kept:?}, which does not follow the service to another node; use a named volume for \
-                 data that matters"
+                "The image keeps data in {kept:?}, in volumes on this node; `revoada volume list` shows them"
             ));
         }
         let hosts = match &resources.network {
@@ -251,6 +246,49 @@ impl TaskDriver for ContainerDrivers {
         })
     }
 
+    /// Returns the first process and the id of a task's container, and records them. Returns none before it has started.
+    async fn process_of(&self, task: &TaskContext) -> Option<String> {
+        let name = identity::container_name(&task.of, &task.spec.name);
+        let question = [
+            "container",
+            "inspect",
+            "--format={{.State.Status}} {{.State.Pid}} {{.Id}}",
+            &name,
+        ];
+        let answer = self.engine().await.ok()?.ask(&question).await.ok()?;
+        let (status, process) = answer.split_once(' ')?;
+        if matches!(status, "configured" | "created" | "initialized") {
+            return None;
+        }
+        drop(tokio::fs::write(task_files(task).join(PROCESS_FILE), process).await);
+        Some(process.to_owned())
+    }
+}
+
+#[async_trait]
+impl TaskDriver for ContainerDrivers {
+    fn has_own_root(&self) -> bool {
+        true
+    }
+
+    /// A failure of an engine that is late or down is none of the task, so it uses up no restart.
+    async fn prepare(
+        &self,
+        task: &TaskContext,
+        resources: &AllocationResources,
+        progress: TaskProgress<'_>,
+    ) -> Result<TaskLaunch, TaskSetupError> {
+        loop {
+            if !self.engine.initialized() {
+                self.wait_for_engine(progress).await;
+            }
+            let created = Box::pin(self.create_container(task, resources, progress)).await;
+            if !(created.as_ref().is_err_and(|error| error.is_recoverable) && self.wait_for_engine(progress).await) {
+                return created;
+            }
+        }
+    }
+
     async fn started(&self, task: &TaskContext, _launch: &TaskLaunch) {
         let mut backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(2));
         while self.process_of(task).await.is_none() {
@@ -286,6 +324,12 @@ impl TaskDriver for ContainerDrivers {
         });
         measuring.await.ok()?
     }
+}
+
+/// Checks that an engine answers.
+async fn ping(engine: &EngineClient) -> Result<String, EngineCallError> {
+    // The label is one that no container has, so the answer is short however many there are.
+    engine.ask(&["ps", "--quiet", "--filter=label=dev.revoada.none"]).await
 }
 
 /// Records that the engine is about to have a container of this task. It blocks.

@@ -16,6 +16,8 @@ use crate::settings::AgentSettings;
 pub(crate) const FIRST_WAIT_MAX: Duration = Duration::from_millis(250);
 /// The interval at which the container engine is checked, as in Nomad.
 const ENGINE_INTERVAL: Duration = Duration::from_secs(30);
+/// The same while the node waits for the engine that has its containers.
+const LATE_ENGINE_INTERVAL: Duration = Duration::from_secs(2);
 /// Time limit of the trial of `exec`.
 const PROBE_TIME_MAX: Duration = Duration::from_secs(10);
 
@@ -61,7 +63,8 @@ pub(crate) async fn run(agent: Arc<AgentShared>, detected: oneshot::Sender<()>) 
         tokio::join!(isolation, check_engine());
         drop(detected);
         loop {
-            tokio::time::sleep(ENGINE_INTERVAL).await;
+            let is_late = agent.containers.awaits_engine();
+            tokio::time::sleep(if is_late { LATE_ENGINE_INTERVAL } else { ENGINE_INTERVAL }).await;
             check_engine().await;
         }
     };

@@ -95,6 +95,9 @@ impl NodeAgent {
     /// `…/exec` and `…/connect` are answered with 200, and carry their bytes in both bodies: for `exec`, those of a WebSocket
     /// after its handshake.
     pub async fn answer(&self, request: Request) -> Response {
+        if request.uri().path() == "/v1/client/volumes" {
+            return json_answer(&json!(self.volume_sizes().await));
+        }
         let answer = Box::pin(route(Arc::new(self.clone()), request)).await;
         answer.unwrap_or_else(ClientRefusal::into_answer)
     }

@@ -9,7 +9,8 @@ use std::sync::Arc;
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use revoada_scheduler::{
-    Allocation, JobVariable, JobVersion, NamespaceService, NamespacedName, NodeAssignment, PeerAllocation, WorkId,
+    Allocation, JobVariable, JobVersion, NamespaceService, NamespacedName, NodeAssignment, PeerAllocation,
+    VolumeRecord, WorkId,
 };
 use serde::{Deserialize, Serialize};
 
@@ -29,6 +30,8 @@ struct AssignmentChange {
     variables: Option<Vec<Arc<JobVariable>>>,
     services: Option<Vec<NamespaceService>>,
     peers: Option<Vec<PeerAllocation>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    volumes: Option<Vec<Arc<VolumeRecord>>>,
 }
 
 /// The assignment that one end of the stream has.
@@ -40,6 +43,7 @@ pub struct StreamedAssignment {
     variables: Vec<Arc<JobVariable>>,
     services: Vec<NamespaceService>,
     peers: Vec<PeerAllocation>,
+    volumes: Vec<Arc<VolumeRecord>>,
 }
 
 fn by_id(allocation: Arc<Allocation>) -> (WorkId, Arc<Allocation>) {
@@ -83,6 +87,7 @@ impl StreamedAssignment {
             variables: replace_list(&mut self.variables, next.variables),
             services: replace_list(&mut self.services, next.services),
             peers: replace_list(&mut self.peers, next.peers),
+            volumes: replace_list(&mut self.volumes, next.volumes),
         };
         if std::mem::replace(&mut self.has_begun, true) && change == AssignmentChange::default() {
             return None;
@@ -115,6 +120,7 @@ impl StreamedAssignment {
             variables: self.variables.clone(),
             services: self.services.clone(),
             peers: self.peers.clone(),
+            volumes: self.volumes.clone(),
         }))
     }
 
@@ -130,6 +136,7 @@ impl StreamedAssignment {
         self.variables = change.variables.unwrap_or_else(|| std::mem::take(&mut self.variables));
         self.services = change.services.unwrap_or_else(|| std::mem::take(&mut self.services));
         self.peers = change.peers.unwrap_or_else(|| std::mem::take(&mut self.peers));
+        self.volumes = change.volumes.unwrap_or_else(|| std::mem::take(&mut self.volumes));
     }
 }
 
@@ -146,6 +153,7 @@ mod tests {
         NodeAssignment {
             allocations: allocations.iter().map(allocation).map(Arc::new).collect(),
             variables: has_variable.then(Arc::default).into_iter().collect(),
+            volumes: has_variable.then(Arc::default).into_iter().collect(),
             ..NodeAssignment::default()
         }
     }

@@ -12,7 +12,7 @@ use revoada_attest::NodeId;
 use revoada_core::fencing::FenceTiming;
 use revoada_net::backoff::Backoff;
 use revoada_rpc::{NodeRpc, RpcLane};
-use revoada_scheduler::{AllocationState, DesiredStatus, NodeFingerprint, WorkId};
+use revoada_scheduler::{AllocationState, DesiredStatus, NodeFingerprint, VolumeReport, WorkId};
 use tokio::sync::{Notify, watch};
 
 use crate::assignment::StreamedAssignment;
@@ -45,6 +45,7 @@ pub struct AgentLink {
 struct AcknowledgedReports {
     fingerprint: Option<NodeFingerprint>,
     states: BTreeMap<WorkId, Arc<AllocationState>>,
+    volumes: Option<Arc<VolumeReport>>,
 }
 
 impl AgentLink {
@@ -55,6 +56,7 @@ impl AgentLink {
 
     async fn beat(&self) {
         let (mut fingerprint, mut states) = (self.agent.fingerprint(), self.agent.states());
+        let (mut volumes, mut takes_volumes) = (self.agent.volumes(), false);
         let mut known = AcknowledgedReports::default();
         let (mut target, mut attempts, mut pauses) = (None, 0, Backoff::new(LEADER_POLL_INTERVAL, SILENCE_MIN / 4));
         loop {
@@ -62,7 +64,12 @@ impl AgentLink {
                 pauses.wait().await;
                 continue;
             };
-            let (heartbeat, is_cut) = known.difference(&fingerprint.borrow_and_update(), &states.borrow_and_update());
+            let (mut heartbeat, is_cut) =
+                known.difference(&fingerprint.borrow_and_update(), &states.borrow_and_update());
+            // After the states, so that the leader learns of no task before its volumes.
+            let report = volumes.borrow_and_update().clone().filter(|_| takes_volumes);
+            known.volumes.take_if(|known| Some(&*known) != report.as_ref());
+            heartbeat.volumes = report.filter(|_| known.volumes.is_none());
             let answer = match self.send(to, encode(&heartbeat)).await {
                 Ok(answer) => answer,
                 Err(redirect) => {
@@ -74,6 +81,7 @@ impl AgentLink {
             (target, attempts) = (Some(to), 0);
             pauses.reset();
             let mut has_more = is_cut && !answer.is_unstored || answer.needs_fingerprint;
+            has_more |= std::mem::replace(&mut takes_volumes, answer.takes_volumes) != answer.takes_volumes;
             let leader = Some(AnsweringLeader {
                 node: to,
                 epoch: answer.epoch,
@@ -91,6 +99,7 @@ impl AgentLink {
                     () = self.wants_lease.notified() => {}
                     Ok(()) = states.changed() => {}
                     Ok(()) = fingerprint.changed() => {}
+                    Ok(()) = volumes.changed() => {}
                 }
             }
         }
@@ -233,9 +242,13 @@ impl AcknowledgedReports {
     /// Takes note of what the leader has stored of a heartbeat.
     fn acknowledge(&mut self, heartbeat: Heartbeat, answer: &HeartbeatAnswer) {
         if answer.needs_fingerprint {
-            self.fingerprint = None;
+            (self.fingerprint, self.volumes) = (None, None);
         } else if !answer.is_unstored {
             self.states.extend(heartbeat.states);
+            self.volumes = heartbeat
+                .volumes
+                .or(self.volumes.take())
+                .filter(|_| answer.takes_volumes);
             self.fingerprint = heartbeat.fingerprint.or(self.fingerprint.take());
         }
     }

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use revoada_attest::NodeId;
 use revoada_core::error::ErrorKind;
 use revoada_net::http_body::read_within;
-use revoada_scheduler::{AllocationState, JobResource, NodeFingerprint, StringMap, WorkId};
+use revoada_scheduler::{AllocationState, JobResource, NodeFingerprint, StringMap, VolumeReport, WorkId};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -46,6 +46,9 @@ pub mod path {
 pub struct Heartbeat {
     pub fingerprint: Option<NodeFingerprint>,
     pub states: BTreeMap<WorkId, Arc<AllocationState>>,
+    /// Only for a leader that [takes them](HeartbeatAnswer::takes_volumes).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub volumes: Option<Arc<VolumeReport>>,
 }
 
 /// The answer to a heartbeat, after its contents were committed.
@@ -63,6 +66,9 @@ pub struct HeartbeatAnswer {
     /// The exclusive allocations that may run for `hold_ms` from the sending of the heartbeat.
     pub leased: Vec<WorkId>,
     pub hold_ms: u64,
+    /// The cluster keeps records of volumes.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub takes_volumes: bool,
 }
 
 /// The job of a resource that a user has applied. The sender has checked the user's permissions.

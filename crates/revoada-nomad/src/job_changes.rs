@@ -226,6 +226,8 @@ fn node_with_data(state: &WorkState, text: &str) -> Result<WorkId, NomadRefusal>
     let claims = state
         .all::<revoada_scheduler::DataClaim>()
         .map(|one| (one.node, &one.node_name));
+    let volumes = state.all::<revoada_scheduler::VolumeRecord>();
+    let claims = claims.chain(volumes.map(|one| (one.key.node, &one.node_name)));
     let mut known = claims.chain(state.all::<WorkNode>().map(|node| (node.id, &node.name)));
     let named = known.find(|(_, name)| *name == text).map(|(id, _)| id);
     (text.parse().ok().or(named)).ok_or_else(|| NomadRefusal::not_found(format_args!("node {text:?} not found")))

@@ -37,6 +37,7 @@ mod submission;
 #[cfg(test)]
 mod tests;
 mod variables;
+mod volumes;
 
 pub use cluster::{JobsCluster, JobsMember, JobsUnavailable, WorkFailure};
 pub use routes::NomadApi;

@@ -45,3 +45,9 @@ pub(crate) const AUDIT_REFERENCE_CHARS_MAX: usize = 512;
 
 /// The time before a drain moves anything. `nomad node drain` tells only what changes after its first check.
 pub(crate) const DRAIN_PAUSE: Duration = Duration::from_secs(1);
+/// The longest wait for the sizes of volumes. Those of nodes that have not answered by then are unknown.
+pub(crate) const VOLUME_SIZES_WAIT_MAX: Duration = Duration::from_secs(5);
+/// The most nodes that are asked for those at a time.
+pub(crate) const VOLUME_SIZES_NODES_MAX: usize = 32;
+/// The longest answer of a node with those.
+pub(crate) const VOLUME_SIZES_BYTES_MAX: usize = 1 << 20;

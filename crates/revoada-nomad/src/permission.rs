@@ -15,6 +15,9 @@ pub(crate) const JOB_EXEC: &str = "jobs/exec";
 pub(crate) const JOB_FILES: &str = "jobs/fs";
 pub(crate) const JOB_DISPATCH: &str = "jobs/dispatch";
 
+/// The records of volumes. The role `view` reads this resource, and none of its subresources.
+pub(crate) const VOLUMES: &str = "volumes";
+
 /// An [`AccessRequest`] that owns its names, so that a stream can keep it.
 #[derive(Debug, Clone)]
 pub(crate) struct NomadPermission {
@@ -43,6 +46,11 @@ impl NomadPermission {
 
     pub fn list_jobs(namespace: &str) -> Self {
         Self::new(AccessVerb::List, JOBS_GROUP, JOBS, namespace, "")
+    }
+
+    /// Asks for a volume or a subresource of it; with an empty name, for all in a namespace.
+    pub fn on_volume(verb: AccessVerb, resource: &'static str, volume: &NamespacedName) -> Self {
+        Self::new(verb, JOBS_GROUP, resource, &volume.namespace, &volume.name)
     }
 
     pub fn on_variable(verb: AccessVerb, namespace: &str, path: &str) -> Self {

@@ -32,7 +32,7 @@ use crate::read::{ReadRoute, ReadSubject, ReadView};
 use crate::refusal::NomadRefusal;
 use crate::{
     JobsCluster, acl, agent, allocations, client, deployments, event_stream, job_changes, jobs, namespaces, nodes,
-    search, submission, variables,
+    search, submission, variables, volumes,
 };
 
 /// The segments that may follow the id of a job.
@@ -258,6 +258,9 @@ fn handler<'a>(
         (&Method::GET, ["event", "stream"]) => Box::pin(event_stream::stream(call)),
         (&Method::GET, ["agent", "monitor"]) => Box::pin(event_stream::monitor(call)),
         (&Method::GET, ["acl", "token", "self"]) => Box::pin(acl::own_token(call)),
+        (&Method::GET, ["revoada", "volumes"]) => Box::pin(volumes::list(call)),
+        (&Method::GET, ["revoada", "volume", name]) => Box::pin(volumes::inspect(call, name)),
+        (&Method::DELETE, ["revoada", "volume", name]) => Box::pin(volumes::delete(call, name)),
         (&Method::DELETE, ["job", id]) => Box::pin(job_changes::deregister(call, id)),
         (&Method::DELETE, ["var", path]) => Box::pin(variables::change(call, None, path)),
         (&Method::DELETE, ["namespace", name]) => Box::pin(namespaces::delete(call, name)),
@@ -282,6 +285,7 @@ fn put_handler<'a>(call: &'a mut NomadCall, path: &[&'a str], body: Body) -> Opt
         ["job", id, "dispatch"] => Box::pin(job_changes::dispatch(call, body, id)),
         ["job", id, "periodic/force"] => Box::pin(job_changes::force_launch(call, id)),
         ["job", id, "release-data"] => Box::pin(job_changes::release_data(call, body, id)),
+        ["revoada", "volume", name, "adopt"] => Box::pin(volumes::adopt(call, name)),
         ["allocation", id, "stop"] => Box::pin(allocations::stop(call, id)),
         ["deployment", action, id] => Box::pin(deployments::change(call, body, id, DeploymentAction::parse(action)?)),
         ["node", id, action] => Box::pin(nodes::change(call, body, id, WorkNodeAction::parse(action)?)),

@@ -22,6 +22,9 @@ use crate::permission::{JOBS, NomadPermission};
 use crate::refusal::NomadRefusal;
 use crate::{nodes, render};
 
+const IMAGE_VOLUMES_BIND: &str = "from now on, a service whose image declares a volume stays on the node that has it; \
+    `revoada volume list` shows them, and `x-revoada: { image_volumes: discard }` lets a service move without that data";
+
 /// A request with a job.
 struct SubmittedJob {
     /// The job's key; if it is not valid, the key that it asks for.
@@ -143,6 +146,8 @@ pub(crate) async fn register(call: &mut NomadCall, body: Body, path_id: Option<&
 
     let asked_index = fields.number("JobModifyIndex")?.unwrap_or(0);
     let present_index = before.newest_version(&key).map_or(0, |version| version.indexes.create);
+    let binds = |state: &WorkState| state.get::<JobRecord>(&key).map(|job| job.binds_image_volumes);
+    let was_unbound = binds(&before) == Some(false);
     drop(before);
     let may = |verb| NomadPermission::on_job(verb, JOBS, &key).is_granted(&standing);
     let enforce_index = match fields.flag("EnforceIndex")? {
@@ -166,6 +171,9 @@ pub(crate) async fn register(call: &mut NomadCall, body: Body, path_id: Option<&
     let _versions = call.server.versions.read().await;
     call.require_fallback(&key, &registration.job).await?;
     let outcome = call.execute(WorkCommand::Register(registration)).await?;
+    if was_unbound && binds(&call.committed()) == Some(true) {
+        warnings.push(IMAGE_VOLUMES_BIND.to_owned());
+    }
     let changed = match (outcome.job_modify_index == outcome.index, verb) {
         (false, _) => "unchanged",
         (true, AccessVerb::Create) => "created",

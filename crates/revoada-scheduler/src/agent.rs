@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Allocation, JobVariable, JobVersion, NamespacedName, ServiceInstance, WorkId};
+use super::{Allocation, JobVariable, JobVersion, NamespacedName, ServiceInstance, VolumeRecord, WorkId};
 
 /// Everything that a node needs to run its allocations, and nothing else: an untrusted node receives it too.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -20,10 +20,11 @@ pub struct NodeAssignment {
     pub services: Vec<NamespaceService>,
     /// The allocations that should run, of each of those jobs whose groups find each other by name.
     pub peers: Vec<PeerAllocation>,
+    /// The records of its volumes.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub volumes: Vec<Arc<VolumeRecord>>,
 }
 
-/// The key in a job's metadata with which its groups find each other by name; the value is `true`.
-pub const META_GROUP_NAMES: &str = "revoada.group-names";
 /// The key in a group's metadata with its further names, separated by commas.
 pub const META_ALIASES: &str = "revoada.aliases";
 /// The key in a group's metadata with the groups that it waits for before its first start, as `NAME:CONDITION` separated by

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{
     AllocationState, JobDocument, JobNamespace, JobResource, JobSource, NamespacedName, NodeDrain, NodeFingerprint,
-    PlacementMetrics, StringMap, WorkId, WorkNodeStatus,
+    PlacementMetrics, StringMap, VolumeCommand, WorkId, WorkNodeStatus,
 };
 
 /// A change of the scheduler's state. The caller has checked its author's permissions.
@@ -202,6 +202,8 @@ pub enum WorkCommand {
     PutNamespace(JobNamespace),
     /// Deletes a namespace without live jobs and variables.
     DeleteNamespace(String),
+    /// Changes the records of volumes.
+    Volume(VolumeCommand),
     /// Deletes everything that has ended, whatever its age.
     CollectGarbage,
 }

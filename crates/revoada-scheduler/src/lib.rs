@@ -17,6 +17,7 @@ mod records;
 mod scheduler;
 mod spec;
 mod state;
+mod volume;
 
 pub use agent::*;
 pub use command::*;
@@ -25,3 +26,4 @@ pub use records::*;
 pub use scheduler::*;
 pub use spec::*;
 pub use state::*;
+pub use volume::*;

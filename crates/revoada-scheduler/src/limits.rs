@@ -62,3 +62,7 @@ pub const LISTENING_PORTS_MAX: usize = 1_024;
 pub const FINGERPRINT_ENTRIES_MAX: usize = 256;
 /// The most volumes that a claim of data names.
 pub const CLAIM_VOLUMES_MAX: usize = 256;
+/// The most volumes of a node that are recorded, and the most that it reports.
+pub const VOLUMES_PER_NODE_MAX: usize = 4_096;
+/// The most volumes of an untrusted node that are recorded.
+pub const UNTRUSTED_VOLUMES_MAX: usize = 256;

@@ -59,6 +59,9 @@ pub struct JobRecord {
     pub idempotency_token: String,
     /// The resource that it runs; none for a job that was submitted as such.
     pub resource: Option<JobResource>,
+    /// The volumes of its images keep its instances on their nodes: it was submitted since the cluster records volumes.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub binds_image_volumes: bool,
 }
 
 /// A resource of the native API that a job runs, such as a Deployment.

@@ -159,6 +159,9 @@ impl JobSpec {
     }
 }
 
+/// The key in a job's metadata with which its groups find each other by name; the value is `true`.
+pub const META_GROUP_NAMES: &str = "revoada.group-names";
+
 /// Returns true if the source of an item of a container's `volumes` is no path, so that a `volume_driver` takes it for the
 /// name of a volume.
 pub fn is_volume_name(source: &str) -> bool {

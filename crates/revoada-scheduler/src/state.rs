@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::scheduler::SchedulerMemory;
 use super::{
     Allocation, DataClaim, DataClaimKey, JobDeployment, JobEvaluation, JobNamespace, JobRecord, JobVariable,
-    JobVersion, NamespacedName, RecordIndexes, WorkId, WorkNode,
+    JobVersion, NamespacedName, RecordIndexes, VolumeKey, VolumeRecord, WorkId, WorkNode,
 };
 
 /// A table of the state. Its letter begins the keys of its records.
@@ -27,6 +27,7 @@ pub enum WorkTable {
     Evaluations = b'e',
     Jobs = b'j',
     Nodes = b'n',
+    Volumes = b'o',
     Namespaces = b's',
     Versions = b'v',
     Variables = b'x',
@@ -85,6 +86,9 @@ struct WorkCounters {
     index: u64,
     /// The index of the last change of each table, by its letter.
     tables: std::collections::BTreeMap<char, u64>,
+    /// Volumes have records.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    volumes: bool,
 }
 
 /// A key of the state below its prefix in the keyspace, with its value; none if it is deleted.
@@ -114,6 +118,8 @@ type IdsBy<K> = OrdMap<K, OrdSet<WorkId>>;
 #[derive(Clone, Default)]
 pub struct WorkState {
     counters: WorkCounters,
+    /// The counters have to be stored even if no record has changed.
+    counters_changed: bool,
     seed: [u8; 32],
     drawn: u64,
     /// Number of writes since the load, in which a record counts once for each index.
@@ -127,6 +133,8 @@ pub struct WorkState {
     claims: RecordTable<DataClaim>,
     variables: RecordTable<JobVariable>,
     namespaces: RecordTable<JobNamespace>,
+    volumes: RecordTable<VolumeRecord>,
+    volumes_by_node: OrdMap<WorkId, OrdSet<VolumeKey>>,
     allocations_by_job: IdsBy<NamespacedName>,
     allocations_by_node: IdsBy<WorkId>,
     evaluations_by_job: IdsBy<NamespacedName>,
@@ -141,7 +149,7 @@ impl std::fmt::Debug for WorkState {
     }
 }
 
-fn link<K: Ord + Clone>(index: &mut IdsBy<K>, key: &K, id: WorkId, is_present: bool) {
+fn link<K: Ord + Clone, I: Ord + Clone>(index: &mut OrdMap<K, OrdSet<I>>, key: &K, id: I, is_present: bool) {
     if is_present {
         index.entry(key.clone()).or_default().insert(id);
     } else if let Some(ids) = index.get_mut(key) {
@@ -153,7 +161,7 @@ fn link<K: Ord + Clone>(index: &mut IdsBy<K>, key: &K, id: WorkId, is_present: b
 }
 
 macro_rules! records {
-    ($($record:ty: $table:ident $field:ident, $key:ty = |$it:ident| $key_of:expr $(, $index:ident by $by:ident)*;)*) => {
+    ($($record:ty: $table:ident $field:ident, $key:ty = |$it:ident| $key_of:expr $(, $index:ident by $($by:ident).+)*;)*) => {
         $(impl WorkRecord for $record {
             type Key = $key;
             const TABLE: WorkTable = WorkTable::$table;
@@ -175,7 +183,7 @@ macro_rules! records {
                 &mut state.$field
             }
             fn link(&self, _state: &mut WorkState, _is_present: bool) {
-                $(link(&mut _state.$index, &self.$by, self.id, _is_present);)*
+                $(link(&mut _state.$index, &self.$($by).+, self.key(), _is_present);)*
             }
         })*
 
@@ -193,7 +201,7 @@ macro_rules! records {
 
             /// Returns true if a record has changed since the last [`Self::take_changes`].
             pub fn has_changes(&self) -> bool {
-                false $(|| !self.$field.changed.is_empty())*
+                self.counters_changed $(|| !self.$field.changed.is_empty())*
             }
         }
     };
@@ -207,6 +215,7 @@ records! {
     Allocation: Allocations allocations, WorkId = |one| one.id, allocations_by_job by job, allocations_by_node by node;
     WorkNode: Nodes nodes, WorkId = |node| node.id;
     DataClaim: Claims claims, DataClaimKey = |claim| claim.key.clone();
+    VolumeRecord: Volumes volumes, VolumeKey = |volume| volume.key.clone(), volumes_by_node by key.node;
     JobVariable: Variables variables, NamespacedName = |variable| variable.key.clone();
     JobNamespace: Namespaces namespaces, String = |namespace| namespace.name.clone();
 }
@@ -245,6 +254,7 @@ impl WorkState {
             key: WORK_COUNTERS_KEY.to_vec(),
             value: Some(encode(Vec::new(), &self.counters)),
         }];
+        self.counters_changed = false;
         self.take_records(&mut stored);
         stored
     }
@@ -340,6 +350,27 @@ impl WorkState {
     /// Returns the deployments of a job.
     pub fn deployments_of_job(&self, job: &NamespacedName) -> impl Iterator<Item = &Arc<JobDeployment>> {
         self.with_ids(self.deployments_by_job.get(job))
+    }
+
+    /// Returns true if volumes have records, which they have from feature level 7.
+    pub const fn records_volumes(&self) -> bool {
+        self.counters.volumes
+    }
+
+    pub(super) const fn begin_volume_records(&mut self) {
+        (self.counters.volumes, self.counters_changed) = (true, true);
+        self.written += 1;
+    }
+
+    /// Returns the volumes of a node, which may have been removed.
+    pub fn volumes_on_node(&self, node: WorkId) -> impl Iterator<Item = &Arc<VolumeRecord>> {
+        let keys = self.volumes_by_node.get(&node).into_iter().flatten();
+        keys.filter_map(|key| self.get::<VolumeRecord>(key))
+    }
+
+    /// Returns the nodes that have volumes, also removed ones.
+    pub(super) fn nodes_with_volumes(&self) -> impl Iterator<Item = WorkId> {
+        self.volumes_by_node.keys().copied()
     }
 
     fn with_ids<'a, R: WorkRecord<Key = WorkId> + 'a>(

@@ -12,6 +12,7 @@ use super::AllocationRunner;
 use crate::containers::ContainerDrivers;
 use crate::driver::TaskDriver;
 use crate::hooks::HookList;
+use crate::hooks::volumes::NodeVolumes;
 use crate::processes::ProcessDriver;
 use crate::settings::AgentSettings;
 
@@ -27,6 +28,8 @@ pub(crate) struct AgentShared {
     pub states: watch::Sender<BTreeMap<WorkId, Arc<AllocationState>>>,
     /// Its drivers for containers.
     pub containers: Arc<ContainerDrivers>,
+    /// The volumes in its engine.
+    pub volumes: Arc<NodeVolumes>,
     /// Its hooks.
     pub hooks: HookList,
     /// Its runners. Nobody takes this lock while looking at a runner's board.

@@ -101,18 +101,29 @@ impl EngineCallError {
 }
 
 impl EngineClient {
-    /// Returns the first engine that answers; without an error if none is installed.
+    /// Returns the configured engine; else the one that has this agent's containers and volumes; else the first that answers.
+    /// There is no error if none is installed and none was ever used.
     pub async fn find(configured: Option<&Path>, folder: &Path, env: &StringMap) -> Result<Option<Self>, String> {
-        let mut programs = Vec::new();
         if let Some(program) = configured {
-            programs.push(locate(program, env).unwrap_or_else(|| program.to_owned()));
-        } else {
-            // The engine that has the containers of an earlier run comes first.
-            let earlier = Self::recorded(folder).map(|engine| engine.program);
-            for name in earlier.into_iter().chain(["docker".into(), "podman".into()]) {
-                programs.extend(locate(&name, env).filter(|program| !programs.contains(program)));
-            }
+            return Self::first_of(vec![locate(program, env).unwrap_or_else(|| program.to_owned())], env).await;
         }
+        let Some(earlier) = Self::recorded(folder) else {
+            let programs = ["docker", "podman"]
+                .iter()
+                .filter_map(|name| locate(name.as_ref(), env));
+            return Self::first_of(programs.collect(), env).await;
+        };
+        // Another engine would start the work on empty volumes of the same names.
+        let moved = || locate(earlier.program.file_name()?.as_ref(), env);
+        let program = locate(&earlier.program, env).or_else(moved);
+        let found = Self::first_of(vec![program.unwrap_or_else(|| earlier.program.clone())], env).await;
+        found.map_err(|reason| {
+            let kind = earlier.kind();
+            format!("this node's volumes are in {kind}: start it, or set `jobs.engine` to change the engine ({reason})")
+        })
+    }
+
+    async fn first_of(programs: Vec<PathBuf>, env: &StringMap) -> Result<Option<Self>, String> {
         let mut reasons = Vec::new();
         for program in programs {
             let mut engine = Self {
@@ -161,6 +172,11 @@ impl EngineClient {
             return Ok(());
         }
         durable_file::write(&path, &bytes, FileReaders::Owner)
+    }
+
+    /// Returns `docker` or `podman`.
+    pub const fn kind(&self) -> &'static str {
+        if self.is_podman { "podman" } else { "docker" }
     }
 
     /// Returns true if the machine can limit this resource.

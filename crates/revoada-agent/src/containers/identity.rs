@@ -6,6 +6,8 @@
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
+use revoada_scheduler::engine_name_part;
+
 use super::arguments::EngineFlags;
 use super::engine::EngineClient;
 use crate::task::{AllocationContext, TaskContext};
@@ -43,32 +45,7 @@ pub(crate) fn holder_name(of: &AllocationContext) -> String {
 
 /// Returns the name of a task's container. It begins as Nomad's does, with the task and the allocation.
 pub(super) fn container_name(of: &AllocationContext, task: &str) -> String {
-    format!("{}-{}", plain(task), allocation_name(of))
-}
-
-/// Returns the engine's name for a named volume, which belongs to one namespace on one node.
-pub(crate) fn volume_name(of: &AllocationContext, name: &str) -> String {
-    let namespace = plain(&of.allocation.job.namespace);
-    format!("{}{namespace}.{}", volume_prefix(of), plain(name))
-}
-
-/// Returns the beginning of the names of all named volumes of an allocation's node.
-pub(crate) fn volume_prefix(of: &AllocationContext) -> String {
-    format!("revoada.{}.", of.settings.node.short())
-}
-
-/// Returns a part of a name that the engines accept. Different names give different parts: only a digest has `--` before it.
-fn plain(name: &str) -> String {
-    let fits = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
-    if name.starts_with(|c: char| c.is_ascii_alphanumeric())
-        && name.len() <= 80
-        && name.chars().all(fits)
-        && !name.contains("--")
-    {
-        return name.to_owned();
-    }
-    let readable: String = name.chars().filter(|c| fits(*c)).take(40).collect();
-    format!("x{readable}--{}", digest(name.as_bytes()))
+    format!("{}-{}", engine_name_part(task), allocation_name(of))
 }
 
 /// Returns the flags that every container of an allocation has.

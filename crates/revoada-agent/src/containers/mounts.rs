@@ -11,7 +11,7 @@ use std::io;
 use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::path::{Component, Path, PathBuf};
 
-use revoada_scheduler::{TaskSpec, is_volume_name};
+use revoada_scheduler::{TaskSpec, is_volume_name, keeps_image_volumes};
 use rustix::fs::{FileType, Mode, OFlags};
 use rustix::mount::UnmountFlags;
 
@@ -303,7 +303,7 @@ fn all_mounts(task: &TaskContext) -> Result<Vec<ContainerMount>, String> {
 /// Returns those of an image's volumes that a service of a Compose file keeps over restarts and updates, as Docker Compose
 /// does. Other tasks get empty ones at each start, as in Nomad and Kubernetes.
 pub(super) fn kept_folders(task: &TaskContext, declared: &[String]) -> Result<Vec<String>, String> {
-    if !task.of.has_group_names() {
+    if !keeps_image_volumes(&task.of.version.job, &task.of.group) {
         return Ok(Vec::new());
     }
     let mut taken: Vec<PathBuf> = all_mounts(task)?.into_iter().map(|mount| mount.target.into()).collect();

@@ -2,6 +2,7 @@
 
 mod pulls;
 mod real;
+mod records;
 
 use std::net::Ipv4Addr;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
@@ -20,7 +21,7 @@ use crate::hooks::HookList;
 use crate::hooks::network::names::GroupDirectory;
 use crate::hooks::network::nftables::PeerVerdict;
 use crate::hooks::network::{self, NetworkHook, holder};
-use crate::hooks::volumes::{self, VolumeHook};
+use crate::hooks::volumes::{self, NodeVolumes, VolumeHook};
 use crate::settings::PeerDialer;
 
 /// Plays podman. Each call is a line of `calls`; the image exists once `present` does; a pull lasts while `held` exists.
@@ -33,7 +34,7 @@ pull) cat "$DOCKER_CONFIG/config.json" > credentials; while [ -e held ]; do slee
     [ -e refusal ] && { cat refusal >&2; exit 125; }; : > present;;
 create) for word; do case $word in --env-file=*) cat "${word#*=}" > variables;; esac; done; env > inherited; echo ID;;
 tag) [ ! -e untaggable ];;
-volume) [ "$2" = rm ] || cat volumes;;
+volume) touch volumes; case $2 in ls) cat volumes;; create) echo "$3" >> volumes;; esac;;
 hang) exec tail -f /dev/null;;
 esac
 "#;
@@ -47,6 +48,7 @@ struct TestMachine {
     drivers: Arc<ContainerDrivers>,
     assignment: watch::Sender<Arc<NodeAssignment>>,
     hooks: HookList,
+    volumes: Arc<NodeVolumes>,
     /// The results of the hooks, by allocation.
     prepared: Mutex<BTreeMap<WorkId, AllocationResources>>,
 }
@@ -87,11 +89,13 @@ impl TestMachine {
         let env = env.unwrap_or_else(|| own.map(|(name, value)| (name.to_owned(), value.to_owned())).into());
         let (assignment, receiver) = watch::channel(Arc::default());
         let drivers = ContainerDrivers::with_environment(Arc::new(settings), env);
+        let volumes = NodeVolumes::new(&drivers.settings, &drivers, receiver.clone());
         Self {
             hooks: HookList(vec![
                 Arc::new(NetworkHook::new(&drivers, receiver)),
-                Arc::new(VolumeHook),
+                Arc::new(VolumeHook(Arc::clone(&volumes))),
             ]),
+            volumes,
             prepared: Mutex::default(),
             drivers,
             home,
@@ -523,6 +527,7 @@ async fn only_the_named_volumes_of_the_node_are_deleted_and_not_by_a_copy_of_its
     for name in ["engine.json", "volume-prefix"] {
         std::fs::copy(machine.home.path().join(name), copy.path().join(name)).unwrap();
     }
+    machine.write("calls", "");
     volumes::remove_all(copy.path()).unwrap();
     volumes::remove_all(machine.home.path()).unwrap();
     assert_eq!(

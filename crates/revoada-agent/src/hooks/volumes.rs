@@ -1,26 +1,43 @@
 //! The hook that gives containers their named volumes, and the volumes of their images.
 //!
-//! Those are in the engine's store, so deleting the node's folder would leave them there for ever. The agent records the
+//! The leader keeps a record of each volume, and sends a node those of its own. The agent mounts what a record names, and
+//! waits if the engine does not have it: the engine would create an empty one. It reports the engine's volumes, from which
+//! the leader makes the records.
+//!
+//! Volumes are in the engine's store, so deleting the node's folder would leave them there for ever. The agent records the
 //! beginning of their names with its own label, so that a copy of its folder deletes none.
+
+mod sizes;
+mod store;
 
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
+use revoada_core::text::shell_word;
 use revoada_net::durable_file::{self, FileReaders};
+use revoada_scheduler::{
+    ImageFolder, MountedVolume, VolumeRecord, VolumeSource, VolumeStatus, engine_volume_name, engine_volume_prefix,
+};
 
+pub(crate) use self::store::NodeVolumes;
 use super::{AllocationHook, HookError, HookedAllocation};
 use crate::containers::engine::{CHANGE_TIME, EngineCallError, EngineClient};
-use crate::containers::{blocking, identity, invalid, run_apart};
+use crate::containers::{blocking, identity, run_apart, unwritable};
 use crate::driver::{TaskProgress, TaskSetupError, VolumeProvider, WantedVolume};
-use crate::task::{AllocationContext, TaskContext};
+use crate::settings::AgentSettings;
+use crate::task::TaskContext;
 
 /// The file in the agent's folder with its label and the beginning of its volumes' names.
 const RECORD_FILE: &str = "volume-prefix";
+/// The interval at which a task that waits for a volume asks the engine again.
+const WAIT_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The hook of volumes.
-pub(crate) struct VolumeHook;
+#[derive(Clone)]
+pub(crate) struct VolumeHook(pub Arc<NodeVolumes>);
 
 #[async_trait]
 impl AllocationHook for VolumeHook {
@@ -29,12 +46,13 @@ impl AllocationHook for VolumeHook {
     }
 
     async fn prepare(&self, allocation: &HookedAllocation<'_>) -> Result<(), HookError> {
-        allocation.resources.lock().volumes = Some(Arc::new(Self));
+        allocation.resources.lock().volumes = Some(Arc::new(self.clone()));
         Ok(())
     }
 
-    /// Volumes outlive their allocations.
-    async fn release(&self, _: &HookedAllocation<'_>) -> Result<(), HookError> {
+    /// The volumes themselves outlive the allocation.
+    async fn release(&self, allocation: &HookedAllocation<'_>) -> Result<(), HookError> {
+        self.0.forget_mounts(allocation.allocation().id);
         Ok(())
     }
 }
@@ -45,35 +63,107 @@ impl VolumeProvider for VolumeHook {
         &self,
         task: &TaskContext,
         volume: &WantedVolume,
-        _: TaskProgress<'_>,
+        progress: TaskProgress<'_>,
     ) -> Result<String, TaskSetupError> {
-        let name = match volume {
-            WantedVolume::Named(name) => name.clone(),
+        let of = &task.of.allocation;
+        let (source, name) = match volume {
+            WantedVolume::Named(name) => (VolumeSource::Named(name.clone()), name.clone()),
             WantedVolume::OfImage(folder) => {
-                // A job that is purged and submitted again gets new volumes.
-                let of = &task.of.allocation;
-                let owner = [&of.job.name, &of.group, &task.spec.name].map(String::as_str).join("_");
-                let folder = folder.trim_end_matches('/');
-                format!("{owner}_{}_{}:{folder}", of.index, of.job_create_index)
+                let image = ImageFolder {
+                    task: task.spec.name.clone(),
+                    folder: folder.trim_end_matches('/').to_owned(),
+                };
+                let name = image.name_for_engine(of, of.job_create_index);
+                (VolumeSource::Image(image), name)
             }
         };
-        let of = Arc::clone(&task.of);
-        blocking(move || {
-            record(&of).map_err(|error| invalid(format!("cannot record the volume {name:?}: {error}")))?;
-            Ok(identity::volume_name(&of, &name))
-        })
-        .await
+        let usual_name = engine_volume_name(task.of.settings.node, &of.job.namespace, &name);
+        let engine = self.0.containers.engine().await?;
+        let failed = |error: EngineCallError| error.during("prepare a volume");
+        let mut assignment = self.0.assignment.clone();
+        let engine_name = loop {
+            let records = Arc::clone(&assignment.borrow_and_update());
+            let found = records
+                .volumes
+                .iter()
+                .filter(|record| source.is_recorded_as(of, record));
+            let record = found.min_by_key(|record| record.status != VolumeStatus::Active);
+            let present = self.0.refresh(&engine).await.map_err(failed)?;
+            let Some(record) = record else { break usual_name };
+            let is_present = present.contains(&record.engine_name) && is_in(record, &engine);
+            let obstacle = match record.status {
+                VolumeStatus::Deleting => "it is being deleted".to_owned(),
+                _ if is_present => match foreign_user(&engine, &task.of.settings, record).await.map_err(failed)? {
+                    Some(container) => format!("the container {container} of another node still uses it"),
+                    None => break record.engine_name.clone(),
+                },
+                VolumeStatus::Active if !record.engine.is_empty() => missing(task, record, &engine),
+                _ => break usual_name,
+            };
+            progress(format!("Waiting for the volume {}: {obstacle}", record.key.name));
+            drop(tokio::time::timeout(WAIT_INTERVAL, assignment.changed()).await);
+        };
+        self.0.create(&engine_name).await?;
+        self.0.note_mount(MountedVolume {
+            allocation: of.id,
+            source,
+            engine_name: engine_name.clone(),
+        });
+        Ok(engine_name)
     }
 }
 
-/// Records that the node of an allocation has named volumes. It blocks.
-fn record(of: &AllocationContext) -> io::Result<()> {
-    let (folder, prefix) = (&of.settings.folder, identity::volume_prefix(of));
-    if recorded_prefix(folder).as_ref() == Some(&prefix) {
-        return Ok(());
+/// Returns true unless a record names another engine.
+fn is_in(record: &VolumeRecord, engine: &EngineClient) -> bool {
+    record.engine.is_empty() || record.engine == engine.kind()
+}
+
+/// Returns the sentence about a volume that the engine does not have, with the remedies.
+fn missing(task: &TaskContext, record: &VolumeRecord, engine: &EngineClient) -> String {
+    let (job, node) = (&task.of.allocation.job, shell_word(&task.of.settings.name));
+    let scope = format!("-n {}", shell_word(&job.namespace));
+    format!(
+        "it was in {} as {}, and {} does not have it. If another volume has the data, stop the job and run `revoada volume \
+         adopt {} {scope} --to {node}`; to start without it, run `revoada job release-data {} {scope} --node {node}`",
+        record.engine,
+        record.engine_name,
+        engine.kind(),
+        shell_word(&record.key.name),
+        shell_word(&job.name),
+    )
+}
+
+/// Returns a running container of another node that mounts an adopted volume. The tasks of a node's former identity outlive
+/// its folder for a while.
+async fn foreign_user(
+    engine: &EngineClient,
+    settings: &AgentSettings,
+    record: &VolumeRecord,
+) -> Result<Option<String>, EngineCallError> {
+    if record.engine_name.starts_with(&engine_volume_prefix(settings.node)) {
+        return Ok(None);
     }
-    let line = format!("{} {prefix}", identity::agent_label(folder));
-    durable_file::write(&folder.join(RECORD_FILE), line.as_bytes(), FileReaders::Owner)
+    let filter = format!("--filter=volume={}", record.engine_name);
+    let names = engine
+        .ask(&["ps", "--format={{.Names}}", &filter, "--filter=label=dev.revoada.agent"])
+        .await?;
+    let own = format!("-{}", settings.node.short());
+    Ok(names.lines().find(|name| !name.ends_with(&own)).map(str::to_owned))
+}
+
+/// Records that the agent has named volumes, and in which engine.
+async fn record_use(settings: &Arc<AgentSettings>, engine: &Arc<EngineClient>) -> Result<(), TaskSetupError> {
+    let (settings, engine) = (Arc::clone(settings), Arc::clone(engine));
+    let record = move || {
+        let (folder, prefix) = (&settings.folder, engine_volume_prefix(settings.node));
+        engine.record(folder)?;
+        if recorded_prefix(folder).as_ref() == Some(&prefix) {
+            return Ok(());
+        }
+        let line = format!("{} {prefix}", identity::agent_label(folder));
+        durable_file::write(&folder.join(RECORD_FILE), line.as_bytes(), FileReaders::Owner)
+    };
+    blocking(move || record().map_err(unwritable)).await
 }
 
 /// Returns the beginning of the names of the volumes that the agent with this folder has used.

@@ -17,7 +17,8 @@ use revoada_nomad::{JobsCluster as _, WorkFailure, reader_with_host_options};
 use revoada_rpc::{NodeStanding, RequestSource};
 use revoada_scheduler::{
     Allocation, DesiredStatus, JobNamespace, JobRecord, JobRegistration, JobStatus, JobVariable, META_GROUP_NAMES,
-    NamespacedName, NodeFingerprint, WorkCommand, WorkId, WorkNode, WorkNodeStatus, WorkRefused, WorkState,
+    NamespacedName, NodeFingerprint, VolumeCommand, WorkCommand, WorkId, WorkNode, WorkNodeStatus, WorkRefused,
+    WorkState,
 };
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -138,6 +139,7 @@ impl TermState {
         let Heartbeat {
             mut fingerprint,
             states,
+            volumes,
         } = heartbeat.map_err(|error| invalid(&error))?;
         let known = self.committed().get::<WorkNode>(&node).cloned();
         if let Some(RequestSource(source)) = source.filter(|_| !is_trusted) {
@@ -157,6 +159,7 @@ impl TermState {
             interval_ms: milliseconds(self.heartbeats().interval.min(self.timing.renew)),
             leased: Vec::new(),
             hold_ms: self.timing.hold_ms(),
+            takes_volumes: self.committed().records_volumes(),
         };
         if !is_registered && let Some(fingerprint) = fingerprint.or_else(|| Some(known?.fingerprint.clone())) {
             let NodeStanding { name, trusted, .. } = standing;
@@ -167,6 +170,12 @@ impl TermState {
                 fingerprint,
             };
             answer.is_unstored |= !self.store(command).await?;
+        }
+        if let Some(report) = volumes.filter(|_| answer.takes_volumes && !answer.needs_fingerprint) {
+            let report = Arc::unwrap_or_clone(report);
+            answer.is_unstored |= !self
+                .store(WorkCommand::Volume(VolumeCommand::Report { node, report }))
+                .await?;
         }
         if !states.is_empty() && !answer.needs_fingerprint {
             let mut states: BTreeMap<_, _> = states

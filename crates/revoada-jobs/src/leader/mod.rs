@@ -29,7 +29,7 @@ use revoada_net::backoff::Backoff;
 use revoada_net::task;
 use revoada_nomad::{JobsUnavailable, NomadApi, WorkFailure};
 use revoada_rpc::NodeRpc;
-use revoada_scheduler::{WorkCommand, WorkOutcome, WorkState};
+use revoada_scheduler::{VolumeCommand, WorkCommand, WorkOutcome, WorkState};
 use revoada_store::access::AccessControl;
 use revoada_store::audit::AuditTrail;
 use revoada_store::{Keyspace, KeyspaceError, StoreError};
@@ -183,6 +183,9 @@ impl TermLoop {
         let loaded = task::blocking(move || {
             let mut state = WorkStorage::load(&view, seed)?;
             state.take_over(now_ns);
+            if restored.is_some() && state.records_volumes() {
+                drop(state.execute(WorkCommand::Volume(VolumeCommand::CancelDeletions), now_ns));
+            }
             let changes = state.take_changes();
             Ok::<_, StoreError>((state, changes))
         });

@@ -6,9 +6,11 @@ use std::sync::Arc;
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
+use revoada_core::FeatureLevel;
 use revoada_core::resource::{ResourceRef, key};
 use revoada_scheduler::{
-    ClientStatus, JobRecord, JobResource, NamespacedName, WorkCommand, WorkId, WorkNode, WorkNodeStatus, WorkState,
+    ClientStatus, JobRecord, JobResource, NamespacedName, VolumeCommand, WorkCommand, WorkId, WorkNode, WorkNodeStatus,
+    WorkState,
 };
 use tokio::time::Instant;
 
@@ -16,6 +18,9 @@ use super::agents::secrets_of;
 use super::liveness::{MachineAnswer, probe, verdict};
 use super::term::TermState;
 use crate::limits::{CLUSTER_POLL_INTERVAL, LIVENESS_POLL_INTERVAL};
+
+/// The feature level from which volumes have records.
+const VOLUME_RECORDS: FeatureLevel = FeatureLevel::up_to(7);
 
 /// The result of a probe.
 struct FinishedProbe {
@@ -111,6 +116,11 @@ impl LeaderUpkeep {
     /// Returns the commands that are due. They have to be executed on `state` before any other.
     pub fn commands(&mut self, state: &WorkState, now_ns: u64) -> Vec<WorkCommand> {
         let mut commands = Vec::new();
+        if !state.records_volumes()
+            && self.term.settings.consensus.read(|cluster| cluster.feature_level()) >= VOLUME_RECORDS
+        {
+            commands.push(WorkCommand::Volume(VolumeCommand::Enable));
+        }
         self.judge(state, &mut commands);
         if self.nodes_checked.elapsed() >= LIVENESS_POLL_INTERVAL {
             self.nodes_checked = Instant::now();
@@ -214,8 +224,7 @@ impl LeaderUpkeep {
                 None => {
                     self.term.assignments.lock().remove(&node.id);
                     self.term.untrusted.forget(node.id);
-                    if node.status != WorkNodeStatus::Down || self.term.silence_of(node.id) > self.term.fence_silence()
-                    {
+                    if !node.purged || self.term.silence_of(node.id) > self.term.fence_silence() {
                         commands.push(WorkCommand::PurgeNode(node.id));
                     }
                 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use revoada_scheduler::limits::VARIABLE_PATH_BYTES_MAX;
-use revoada_scheduler::{META_ALIASES, META_DEPENDS_ON, META_GROUP_NAMES, StringMap};
+use revoada_scheduler::{META_ALIASES, META_DEPENDS_ON, META_GROUP_NAMES, META_IMAGE_VOLUMES, StringMap};
 use serde_json::{Value, json};
 
 use super::fields::{ComposeField, ComposeSection};
@@ -82,6 +82,9 @@ pub fn translate(input: ComposeInput<'_>, name: &str, variables: &StringMap, fil
             secrets.insert(path, items);
         }
         let mut group = json!({"Name": group_name, "Meta": relations.meta(service)});
+        if discards_image_volumes(section) {
+            group["Meta"][META_IMAGE_VOLUMES] = "discard".into();
+        }
         if !ports.is_empty() {
             group["Networks"] = json!([ports::network(&ports)]);
         }
@@ -103,6 +106,17 @@ pub fn translate(input: ComposeInput<'_>, name: &str, variables: &StringMap, fil
     });
     let warnings = Vec::new();
     ComposeJob { job, secrets, warnings }
+}
+
+/// Reads `x-revoada` of a service.
+fn discards_image_volumes(service: &ComposeSection<'_>) -> bool {
+    let rule = service.get("x-revoada").section().get("image_volumes");
+    let discards = rule.parsed("keep or discard", |text| match text {
+        "keep" => Some(false),
+        "discard" => Some(true),
+        _ => None,
+    });
+    discards == Some(true)
 }
 
 /// Returns the services without profiles, and those with an enabled one.

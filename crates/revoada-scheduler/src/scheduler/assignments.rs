@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use crate::{
     Allocation, DesiredStatus, JobRecord, JobSpec, JobVariable, JobVersion, META_GROUP_NAMES, NamespaceService,
-    NamespacedName, NodeAssignment, PeerAllocation, RecordIndexes, ServiceInstance, TaskGroup, WorkId, WorkNode,
-    WorkState,
+    NamespacedName, NodeAssignment, PeerAllocation, RecordIndexes, ServiceInstance, TaskGroup, VolumeRecord, WorkId,
+    WorkNode, WorkState,
 };
 
 const JOB_VARIABLES: &str = "nomad/jobs";
@@ -118,6 +118,7 @@ impl WorkState {
                 .flat_map(|job| self.allocations_of_job(job))
                 .filter_map(as_peer)
                 .collect(),
+            volumes: self.volumes_on_node(node).cloned().collect(),
             allocations,
         }
     }
@@ -164,6 +165,8 @@ impl WorkState {
             };
             jobs.extend(change.before.filter(is_purged).map(|before| &before.key));
         }
+        let volumes = self.changes_since::<VolumeRecord>(older).into_iter();
+        nodes.extend(volumes.filter_map(|change| Some(change.after.or(change.before)?.key.node)));
         for change in self.changes_since::<JobVariable>(older) {
             jobs.extend(
                 change

@@ -114,6 +114,7 @@ impl WorkState {
             WorkCommand::DeleteVariable { key, check_index } => self.delete_variable(&key, check_index)?,
             WorkCommand::PutNamespace(namespace) => self.put_namespace(namespace)?,
             WorkCommand::DeleteNamespace(name) => self.delete_namespace(&name)?,
+            WorkCommand::Volume(command) => self.run_volume_command(command)?,
             WorkCommand::CollectGarbage => self.collect_all_garbage(),
         }
         Ok(WorkOutcome::default())

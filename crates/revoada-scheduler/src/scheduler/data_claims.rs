@@ -10,14 +10,16 @@ use std::sync::Arc;
 use serde_json::{Map, Value};
 
 use super::evaluations::EvaluationCause;
+use super::volumes::as_arguments;
 use crate::{
-    Allocation, ClientStatus, DEFAULT_NAMESPACE, DataClaim, DataClaimKey, JobSpec, JobType, META_GROUP_NAMES,
-    META_ORDERED_INIT, NamespacedName, TaskGroup, TaskPhase, VolumeRequest, WorkId, WorkNode, WorkNodeStatus,
-    WorkOutcome, WorkState, is_volume_name, limits,
+    Allocation, ClientStatus, DataClaim, DataClaimKey, JobSpec, JobType, META_GROUP_NAMES, META_ORDERED_INIT,
+    NamespacedName, TaskGroup, TaskPhase, VolumeRequest, WorkId, WorkNode, WorkNodeStatus, WorkOutcome, WorkState,
+    is_volume_name, limits,
 };
 use revoada_core::text::shell_word;
 
-const NAMED_VOLUME: &str = "volume:";
+pub(super) const NAMED_VOLUME: &str = "volume:";
+pub(super) const ALLOCATION_INDEX: &str = "${NOMAD_ALLOC_INDEX}";
 const EPHEMERAL_DISK: &str = "ephemeral disk";
 /// The folders of a machine that hold no data of a job.
 const SYSTEM_FOLDERS: [&str; 5] = ["/dev", "/proc", "/sys", "/run", "/var/run"];
@@ -37,17 +39,25 @@ pub(super) fn volumes_of(group: &TaskGroup, index: u32) -> BTreeSet<String> {
     if group.ephemeral_disk.sticky || group.ephemeral_disk.migrate {
         volumes.insert(EPHEMERAL_DISK.to_owned());
     }
+    let number = index.to_string();
+    volumes.extend(
+        data_patterns(group)
+            .iter()
+            .map(|volume| volume.replace(ALLOCATION_INDEX, &number)),
+    );
+    volumes
+}
+
+/// Returns the named volumes and the paths of the node in which the containers of a group keep data, with their variables.
+pub(super) fn data_patterns(group: &TaskGroup) -> BTreeSet<String> {
+    let mut volumes = BTreeSet::new();
     for config in group.tasks.iter().map(|task| &task.config) {
         let mounts = items(config, "mount").chain(items(config, "mounts"));
         volumes.extend(mounts.filter_map(data_of_mount));
         let has_driver = config.get("volume_driver").is_some_and(|driver| driver != "");
         volumes.extend(items(config, "volumes").filter_map(|bind| data_of_bind(bind.as_str()?, has_driver)));
     }
-    let number = index.to_string();
     volumes
-        .into_iter()
-        .map(|volume| volume.replace("${NOMAD_ALLOC_INDEX}", &number))
-        .collect()
 }
 
 fn items<'a>(config: &'a Map<String, Value>, option: &str) -> impl Iterator<Item = &'a Value> {
@@ -102,7 +112,7 @@ fn shared_volume<'a>(node: &'a WorkNode, volume: &str) -> Option<&'a str> {
 }
 
 /// Returns the job that has the claims of a job. The launches of a periodic job continue each other's data.
-fn owner_of_claims(job: &JobSpec) -> NamespacedName {
+pub(super) fn owner_of_claims(job: &JobSpec) -> NamespacedName {
     let is_launch = !job.parent_id.is_empty() && !job.dispatched;
     NamespacedName::new(&job.namespace, if is_launch { &job.parent_id } else { &job.id })
 }
@@ -114,9 +124,27 @@ pub(super) struct DataPin {
     /// The claim's node; none if it was purged.
     home: Option<Arc<WorkNode>>,
     is_shared: bool,
+    /// The reason why the instance may not run even on that node, with the remedy.
+    pub obstacle: Option<String>,
+    /// The remedies that keep the data, each ending in `; `.
+    pub advice: String,
 }
 
 impl DataPin {
+    pub fn new(state: &WorkState, claim: Arc<DataClaim>) -> Self {
+        let home = state.get::<WorkNode>(&claim.node).cloned();
+        let is_shared = home
+            .as_ref()
+            .map_or(claim.shared, |home| are_shared(home, &claim.volumes));
+        Self {
+            claim,
+            home,
+            is_shared,
+            obstacle: None,
+            advice: String::new(),
+        }
+    }
+
     pub fn only_node(&self) -> Option<WorkId> {
         (!self.is_shared).then_some(self.claim.node)
     }
@@ -130,52 +158,70 @@ impl DataPin {
                     .as_ref()
                     .is_none_or(|home| shared_volume(home, volume) == there)
         };
-        node.id == self.claim.node || (self.is_shared && self.claim.volumes.iter().all(sees))
+        self.obstacle.is_none()
+            && (node.id == self.claim.node || (self.is_shared && self.claim.volumes.iter().all(sees)))
     }
 
     /// Returns the reason why the instance waits, with the remedy.
     pub fn sentence(&self) -> String {
-        let DataClaim {
-            key,
-            node_name,
-            volumes,
-            ..
-        } = &*self.claim;
-        let condition = match &self.home {
-            None => "was removed",
-            Some(home) if home.status == WorkNodeStatus::Down => "is down",
-            Some(home) if home.status == WorkNodeStatus::Disconnected => "is disconnected",
-            Some(home) if home.drain.is_some() => "is draining",
-            Some(home) if !home.is_open() => "is ineligible",
-            Some(_) => "does not fit it",
-        };
-        let mut command = format!("revoada job release-data {}", shell_word(&key.job.name));
-        if key.job.namespace != DEFAULT_NAMESPACE {
-            command += &format!(" -n {}", shell_word(&key.job.namespace));
+        if let Some(obstacle) = &self.obstacle {
+            return obstacle.clone();
         }
-        command += &format!(" --group {}", shell_word(&key.group));
-        // Another node may have the name of a removed one.
-        command += &match self.home {
-            Some(_) => format!(" --node {}", shell_word(node_name)),
-            None => format!(" --node {}", self.claim.node),
+        let DataClaim { node_name, volumes, .. } = &*self.claim;
+        let engine = self
+            .home
+            .as_ref()
+            .and_then(|home| home.fingerprint.drivers.get("docker"));
+        let has_volume = volumes.iter().any(|volume| volume.starts_with(NAMED_VOLUME));
+        let late_engine = engine.filter(|engine| has_volume && !engine.healthy);
+        let mut advice = self.advice.as_str();
+        let condition = match (&self.home, late_engine) {
+            (None, _) => "was removed".to_owned(),
+            (Some(home), _) if home.status == WorkNodeStatus::Down => "is down".to_owned(),
+            (Some(home), _) if home.status == WorkNodeStatus::Disconnected => "is disconnected".to_owned(),
+            (Some(home), _) if home.drain.is_some() => "is draining".to_owned(),
+            (Some(home), _) if !home.is_open() => "is ineligible".to_owned(),
+            (_, Some(engine)) => {
+                advice = "";
+                format!("whose container engine does not answer ({})", engine.description)
+            }
+            (_, None) => "does not fit it".to_owned(),
         };
         format!(
-            "waits for node {node_name}, which has its data ({}) and {condition}; to start it elsewhere without that data, \
-             run: {command}",
-            volumes.join(", ")
+            "waits for node {node_name}, which has its data ({}) and {condition}; {advice}to start it elsewhere without that \
+             data, run: {}",
+            volumes.join(", "),
+            self.release_command()
+        )
+    }
+
+    /// Returns the command that gives the data up.
+    pub fn release_command(&self) -> String {
+        let DataClaim {
+            key, node, node_name, ..
+        } = &*self.claim;
+        // Another node may have the name of a removed one.
+        let node = self
+            .home
+            .as_ref()
+            .map_or_else(|| node.to_string(), |_| shell_word(node_name));
+        let job = as_arguments(&key.job.namespace, &key.job.name);
+        format!(
+            "revoada job release-data {job} --group {} --node {node}",
+            shell_word(&key.group)
         )
     }
 }
 
 /// The data of a group during a pass.
 pub(super) struct GroupData {
-    owner: NamespacedName,
+    pub owner: NamespacedName,
     pub has_data: bool,
     /// The named volumes of the group, and of all groups that are tied to it by named volumes.
-    named: BTreeSet<String>,
-    is_tied: bool,
+    pub named: BTreeSet<String>,
+    pub is_tied: bool,
     /// The job is made from a Compose file or a Pod, so a named volume is one piece of data in its whole namespace.
-    is_translated: bool,
+    pub is_translated: bool,
     /// The job's other groups that have claims, but no longer use these volumes: the group may have taken them over.
     former_groups: BTreeSet<String>,
     /// The claim of another instance on one of the named volumes, once it was looked up.
@@ -238,11 +284,7 @@ impl GroupData {
         let claim = own
             .or_else(|| self.predecessor(state, group, index))
             .or_else(|| self.anchor(state, group).filter(|claim| claim.key != key))?;
-        let home = state.get::<WorkNode>(&claim.node).cloned();
-        let is_shared = home
-            .as_ref()
-            .map_or(claim.shared, |home| are_shared(home, &claim.volumes));
-        Some(DataPin { claim, home, is_shared })
+        Some(DataPin::new(state, claim))
     }
 
     /// Returns the claim that the instance with this index made on one of its named volumes before its group was renamed.
@@ -295,7 +337,7 @@ pub(super) fn has_started(allocation: &Allocation) -> bool {
 }
 
 impl WorkState {
-    fn claims_of<'a>(&'a self, job: &'a NamespacedName) -> impl Iterator<Item = &'a Arc<DataClaim>> {
+    pub(super) fn claims_of<'a>(&'a self, job: &'a NamespacedName) -> impl Iterator<Item = &'a Arc<DataClaim>> {
         let first = DataClaimKey {
             job: job.clone(),
             ..DataClaimKey::default()
@@ -304,7 +346,7 @@ impl WorkState {
             .take_while(move |claim| claim.key.job == *job)
     }
 
-    fn claims_in<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = &'a Arc<DataClaim>> {
+    pub(super) fn claims_in<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = &'a Arc<DataClaim>> {
         let first = DataClaimKey {
             job: NamespacedName::new(namespace, ""),
             ..DataClaimKey::default()
@@ -410,6 +452,7 @@ impl WorkState {
             }
             at += 1;
         }
+        self.release_volumes(job, group, node, &mut released);
         self.memory.mark_blocked();
         WorkOutcome {
             released,

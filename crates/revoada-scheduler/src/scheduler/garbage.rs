@@ -30,7 +30,8 @@ impl WorkState {
     pub(super) fn collect_all_garbage(&mut self) {
         self.memory.collected_index = self.index();
         self.mark_all_jobs();
-        let with_data: BTreeSet<WorkId> = self.all::<DataClaim>().map(|claim| claim.node).collect();
+        let claimed = self.all::<DataClaim>().map(|claim| claim.node);
+        let with_data: BTreeSet<WorkId> = claimed.chain(self.nodes_with_volumes()).collect();
         let down = self
             .all::<WorkNode>()
             .filter(|node| node.status == WorkNodeStatus::Down && node.is_eligible() && !with_data.contains(&node.id));

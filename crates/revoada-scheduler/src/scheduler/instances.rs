@@ -12,9 +12,10 @@ use super::memory::ResourceAmount;
 use super::ranking::{NodeChoice, NodeQuery, NodeRanking};
 use super::reschedule::history_after;
 use super::updates::needs_new_allocations;
+use super::volume_placement::GroupVolumes;
 use crate::{
-    Allocation, AllocationHealth, ClientStatus, DesiredStatus, GroupUpdates, JobSpec, JobVersion, META_GROUP_NAMES,
-    TaskGroup, WorkId, WorkNode, WorkNodeStatus, WorkState,
+    Allocation, AllocationHealth, ClientStatus, DataClaimKey, DesiredStatus, GroupUpdates, JobSpec, JobVersion,
+    META_GROUP_NAMES, TaskGroup, WorkId, WorkNode, WorkNodeStatus, WorkState,
 };
 
 pub(super) const NOT_NEEDED: &str = "alloc not needed due to job update";
@@ -63,6 +64,7 @@ pub(super) struct GroupPlacer {
     pub ranking: NodeRanking,
     /// The group's data on nodes.
     pub data: GroupData,
+    volumes: GroupVolumes,
 }
 
 /// A group during a pass.
@@ -124,7 +126,9 @@ impl JobPass<'_> {
         GroupPass {
             group,
             updates: GroupUpdates::default(),
-            is_alone: is_exclusive || !volumes_of(group, 0).is_empty(),
+            is_alone: is_exclusive
+                || !volumes_of(group, 0).is_empty()
+                || !self.state.image_volumes_of(job, group).is_empty(),
             placer: None,
             fits_nowhere: false,
             differences: BTreeMap::new(),
@@ -197,7 +201,8 @@ impl JobPass<'_> {
             let position = version.job.task_groups.iter().position(|group| group.name == *name);
             let ranking = NodeRanking::new(self.state, version.clone(), position.unwrap_or(0));
             let data = GroupData::new(self.state, &version.job, ranking.group());
-            GroupPlacer { ranking, data }
+            let volumes = GroupVolumes::new(self.state, &version.job, ranking.group());
+            GroupPlacer { ranking, data, volumes }
         })
     }
 
@@ -316,14 +321,16 @@ impl JobPass<'_> {
         previous: Option<&Allocation>,
     ) -> Result<NodeChoice, PlacementResult> {
         self.placer(pass, &order.version);
-        let (name, Some(GroupPlacer { ranking, data })) = (&pass.group.name, &mut pass.placer) else {
+        let (name, Some(GroupPlacer { ranking, data, volumes })) = (&pass.group.name, &mut pass.placer) else {
             return Err(PlacementResult::Queued);
         };
-        let pin = order
-            .node
-            .is_none()
-            .then(|| data.pin(self.state, ranking.group(), order.index))
-            .flatten();
+        let pin = if let Some(node) = order.node {
+            let (job, group) = (self.key.clone(), name.clone());
+            volumes.pin_on_node(self.state, DataClaimKey { job, group, index: 0 }, node)
+        } else {
+            let claimed = data.pin(self.state, ranking.group(), order.index);
+            volumes.pin(self.state, data, ranking.group(), order.index, claimed)
+        };
         let failed = previous.filter(|old| order.is_attempt || old.state.status == ClientStatus::Lost || old.migrate);
         let earlier = failed
             .iter()
@@ -433,7 +440,7 @@ impl JobPass<'_> {
     ) -> Arc<Allocation> {
         let is_newest = order.version.version == self.version.version;
         let deployment = is_newest.then(|| self.join_deployment(&pass.group.name)).flatten();
-        let GroupPlacer { ranking, data } = self.placer(pass, &order.version);
+        let GroupPlacer { ranking, data, .. } = self.placer(pass, &order.version);
         ranking.count(node.id, 1);
         let (id, group, now_ns) = (self.state.draw(), ranking.group(), self.state.now_ns());
         let failed = previous.filter(|_| order.is_attempt);

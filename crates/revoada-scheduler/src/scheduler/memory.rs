@@ -130,6 +130,8 @@ pub(crate) struct SchedulerMemory {
     pub(super) ended: OrdMap<NamespacedName, OrdSet<(u64, NamespacedName)>>,
     /// Everything that had ended at this index is deleted, whatever its age.
     pub(super) collected_index: u64,
+    /// The last report of each node about its engine. The nodes send them again to each new leader.
+    pub(super) volume_reports: OrdMap<WorkId, Arc<crate::VolumeReport>>,
     timers: OrdSet<(u64, NamespacedName)>,
     timer_of_job: OrdMap<NamespacedName, u64>,
 }

@@ -28,6 +28,9 @@ mod system_jobs;
 mod updates;
 mod variables;
 mod version_ranges;
+mod volume_placement;
+mod volume_reports;
+mod volumes;
 
 #[cfg(test)]
 mod tests;

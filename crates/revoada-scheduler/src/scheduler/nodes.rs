@@ -196,6 +196,8 @@ impl WorkState {
         if !self.allocations_of_node(id).any(|allocation| allocation.may_run()) {
             self.remove::<WorkNode>(&id);
             self.memory.draining.remove(&id);
+            self.memory.volume_reports.remove(&id);
+            self.adopt_volumes_of_removed_nodes();
             self.memory.mark_blocked();
             self.mark_jobs_on(id, EvaluationCause::node_update(id));
         }

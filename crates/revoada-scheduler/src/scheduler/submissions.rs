@@ -10,7 +10,7 @@ use super::instances::NOT_NEEDED;
 use super::sanitize::bounded_text;
 use crate::{
     DesiredStatus, JobDocument, JobNamespace, JobRecord, JobRegistration, JobResource, JobSpec, JobStatus, JobType,
-    JobVersion, NamespacedName, ScalingEvent, WorkOutcome, WorkRefused, WorkState, limits,
+    JobVersion, NamespacedName, ScalingEvent, WorkOutcome, WorkRefused, WorkState, keeps_image_volumes, limits,
 };
 
 /// Returns a job with changed JSON.
@@ -200,6 +200,9 @@ impl WorkState {
             }
         }
         check_size(&job)?;
+        let binds_image_volumes = self.records_volumes()
+            && job.kind == JobType::Service
+            && job.task_groups.iter().any(|group| keeps_image_volumes(&job, group));
         let is_changed = self.submit_if_changed(JobVersion {
             job,
             author,
@@ -211,6 +214,12 @@ impl WorkState {
             self.put(JobVersion {
                 source,
                 ..(*newest).clone()
+            });
+        }
+        if let Some(record) = self.get::<JobRecord>(&key).filter(|_| binds_image_volumes) {
+            self.put(JobRecord {
+                binds_image_volumes,
+                ..(**record).clone()
             });
         }
         if let Some(record) = self.get::<JobRecord>(&key).filter(|_| resource.is_some()) {

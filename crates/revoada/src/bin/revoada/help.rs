@@ -35,7 +35,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
     (
         "Resources",
         &[
-            "apply", "get", "list", "delete", "watch", "undo", "logs", "exec", "job", "content",
+            "apply", "get", "list", "delete", "watch", "undo", "logs", "exec", "job", "volume", "content",
         ],
     ),
     (

@@ -139,6 +139,8 @@ Example:
     Exec(commands::pods::ExecArguments),
     /// Lists, shows, stops and scales the jobs that the nodes run
     Job(commands::job::JobArguments),
+    /// Lists and manages the volumes of jobs
+    Volume(commands::volume::VolumeArguments),
 
     /// Shows nodes, roles and how many failures the cluster tolerates
     #[command(after_help = "\

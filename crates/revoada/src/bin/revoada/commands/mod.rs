@@ -66,6 +66,7 @@ pub mod undo;
 pub mod up;
 pub mod upgrade;
 pub mod user;
+pub mod volume;
 pub mod watch;
 
 use futures::future::{LocalBoxFuture, ready};
@@ -105,6 +106,7 @@ pub async fn run(context: &CommandContext, command: CliCommand) -> CommandOutcom
         CliCommand::Logs(arguments) => Box::pin(async move { pods::logs(context, &arguments).await }),
         CliCommand::Exec(arguments) => Box::pin(async move { pods::exec(context, &arguments).await }),
         CliCommand::Job(arguments) => Box::pin(job::run(context, arguments)),
+        CliCommand::Volume(arguments) => Box::pin(volume::run(context, arguments)),
         CliCommand::Status => Box::pin(status::run(context)),
         CliCommand::Health => Box::pin(health::run(context)),
         CliCommand::History(arguments) => Box::pin(history::run(context, arguments)),

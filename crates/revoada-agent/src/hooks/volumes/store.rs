@@ -1,0 +1,213 @@
+//! The volumes in the engine's store, and the report about them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use revoada_scheduler::limits::VOLUMES_PER_NODE_MAX;
+use revoada_scheduler::{
+    ENGINE_VOLUME_PREFIX, MountedVolume, NodeAssignment, NodeFingerprint, VolumeReport, VolumeSizes, VolumeStatus,
+    WorkId, engine_volume_prefix,
+};
+use tokio::sync::watch;
+
+use super::sizes::VolumeMeter;
+use super::{is_in, record_use};
+use crate::containers::ContainerDrivers;
+use crate::containers::engine::{CHANGE_TIME, EngineCallError, EngineClient};
+use crate::driver::TaskSetupError;
+use crate::settings::AgentSettings;
+
+/// The interval at which the engine is asked for its volumes, which others may delete.
+const LISTING_INTERVAL: Duration = Duration::from_secs(30);
+/// The most volumes in one question to the engine.
+const INSPECTED_MAX: usize = 256;
+
+/// The volumes of a node.
+pub(crate) struct NodeVolumes {
+    settings: Arc<AgentSettings>,
+    pub(super) containers: Arc<ContainerDrivers>,
+    pub(super) assignment: watch::Receiver<Arc<NodeAssignment>>,
+    /// None until the engine has answered.
+    report: watch::Sender<Option<Arc<VolumeReport>>>,
+    /// The last listing. Its lock covers each listing and each change, so no older listing replaces a newer one.
+    listed: tokio::sync::Mutex<BTreeSet<String>>,
+    meter: Arc<VolumeMeter>,
+}
+
+impl NodeVolumes {
+    /// Makes them, without asking the engine.
+    pub fn new(
+        settings: &Arc<AgentSettings>,
+        containers: &Arc<ContainerDrivers>,
+        assignment: watch::Receiver<Arc<NodeAssignment>>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            settings: Arc::clone(settings),
+            containers: Arc::clone(containers),
+            assignment,
+            report: watch::Sender::default(),
+            listed: tokio::sync::Mutex::default(),
+            meter: Arc::default(),
+        })
+    }
+
+    /// Returns the report for the leader.
+    pub fn report(&self) -> watch::Receiver<Option<Arc<VolumeReport>>> {
+        self.report.subscribe()
+    }
+
+    fn change_report(&self, change: impl FnOnce(&mut VolumeReport)) {
+        self.report.send_if_modified(|report| {
+            let mut changed = report.as_deref().cloned().unwrap_or_default();
+            change(&mut changed);
+            let is_new = !changed.engine.is_empty() && report.as_deref() != Some(&changed);
+            if is_new {
+                *report = Some(Arc::new(changed));
+            }
+            is_new
+        });
+    }
+
+    pub(super) fn note_mount(&self, mounted: MountedVolume) {
+        self.change_report(|report| _ = report.mounted.insert(mounted));
+    }
+
+    pub(super) fn forget_mounts(&self, allocation: WorkId) {
+        self.change_report(|report| report.mounted.retain(|mounted| mounted.allocation != allocation));
+    }
+
+    fn publish(&self, engine: &EngineClient, listed: &BTreeSet<String>) {
+        let prefix = engine_volume_prefix(self.settings.node);
+        let (own, others): (Vec<_>, Vec<_>) = listed.iter().partition(|name| name.starts_with(&prefix));
+        self.change_report(|report| {
+            engine.kind().clone_into(&mut report.engine);
+            report.present = own
+                .into_iter()
+                .chain(others)
+                .take(VOLUMES_PER_NODE_MAX)
+                .cloned()
+                .collect();
+            report.is_cut = listed.len() > VOLUMES_PER_NODE_MAX;
+        });
+    }
+
+    /// Asks the engine for the volumes that revoada made, and reports them.
+    pub(super) async fn refresh(&self, engine: &EngineClient) -> Result<BTreeSet<String>, EngineCallError> {
+        let mut listed = self.listed.lock().await;
+        let names = engine.ask(&["volume", "ls", "--quiet"]).await?;
+        *listed = names
+            .lines()
+            .filter(|name| name.starts_with(ENGINE_VOLUME_PREFIX))
+            .map(str::to_owned)
+            .collect();
+        self.publish(engine, &listed);
+        Ok(listed.clone())
+    }
+
+    /// Creates a volume in the engine, unless the last listing has it.
+    pub async fn create(&self, engine_name: &str) -> Result<(), TaskSetupError> {
+        let engine = self.containers.engine().await?;
+        record_use(&self.settings, &engine).await?;
+        let mut listed = self.listed.lock().await;
+        if !listed.contains(engine_name) {
+            match engine
+                .call(&engine.command(&["volume", "create", engine_name]), CHANGE_TIME)
+                .await
+            {
+                Err(error) if !error.mentions(&["already exists"]) => return Err(error.during("create a volume")),
+                _ => listed.insert(engine_name.to_owned()),
+            };
+            self.publish(&engine, &listed);
+        }
+        Ok(())
+    }
+
+    /// Deletes a volume from the engine, and succeeds if there is none. It fails while a running container uses the volume.
+    pub async fn remove(&self, engine_name: &str) -> Result<(), TaskSetupError> {
+        let engine = self.containers.engine().await?;
+        let failed = |error: EngineCallError| error.during("delete a volume");
+        // The containers of a node's former identity are never deleted otherwise.
+        let filter = format!("--filter=volume={engine_name}");
+        let ended = [
+            "--filter=label=dev.revoada.agent",
+            "--filter=status=exited",
+            "--filter=status=created",
+        ];
+        let ended = engine
+            .ask(&[&["ps", "--all", "--quiet", &filter], &ended[..]].concat())
+            .await;
+        let ended = ended.map_err(failed)?;
+        if !ended.is_empty() {
+            engine
+                .remove(&ended.lines().collect::<Vec<_>>())
+                .await
+                .map_err(failed)?;
+        }
+        let mut listed = self.listed.lock().await;
+        match engine
+            .call(&engine.command(&["volume", "rm", engine_name]), CHANGE_TIME)
+            .await
+        {
+            Err(error) if !error.mentions(&["no such volume"]) => return Err(failed(error)),
+            _ => listed.remove(engine_name),
+        };
+        self.publish(&engine, &listed);
+        Ok(())
+    }
+
+    /// Returns the folders of volumes on this machine, by the engine's names. It fails if one of them does not exist.
+    pub async fn mountpoints(&self, engine_names: &[&str]) -> Result<BTreeMap<String, PathBuf>, TaskSetupError> {
+        let (engine, mut folders) = (self.containers.engine().await?, BTreeMap::new());
+        for some in engine_names.chunks(INSPECTED_MAX) {
+            let question = [&["volume", "inspect", "--format={{.Name}} {{.Mountpoint}}"], some].concat();
+            let answer = engine
+                .ask(&question)
+                .await
+                .map_err(|error| error.during("find a volume"))?;
+            let lines = answer.lines().filter_map(|line| line.split_once(' '));
+            folders.extend(lines.map(|(name, folder)| (name.to_owned(), folder.into())));
+        }
+        Ok(folders)
+    }
+
+    /// Returns the sizes of the recorded volumes, as far as they are known after a short wait.
+    pub async fn sizes(&self) -> VolumeSizes {
+        let (assignment, report) = (Arc::clone(&self.assignment.borrow()), self.report.borrow().clone());
+        let names = assignment.volumes.iter().map(|record| record.engine_name.as_str());
+        let present = names.filter(|name| report.as_ref().is_some_and(|report| report.present.contains(*name)));
+        let folders = self.mountpoints(&present.collect::<Vec<_>>()).await;
+        self.meter.measure(folders.unwrap_or_default()).await
+    }
+
+    /// Keeps the report current, and deletes the volumes that the leader has marked for that. Runs until it is dropped.
+    pub async fn keep(&self, mut machine: watch::Receiver<NodeFingerprint>) {
+        let has_engine = |machine: &NodeFingerprint| machine.drivers.get("docker").is_some_and(|driver| driver.healthy);
+        let doomed = |assignment: &NodeAssignment| -> Vec<_> {
+            let records = assignment
+                .volumes
+                .iter()
+                .filter(|record| record.status == VolumeStatus::Deleting);
+            records.cloned().collect()
+        };
+        let mut assignment = self.assignment.clone();
+        while machine.wait_for(has_engine).await.is_ok() {
+            let records = doomed(&assignment.borrow_and_update());
+            if let Ok(engine) = self.containers.engine().await
+                && let Ok(present) = self.refresh(&engine).await
+            {
+                for record in records
+                    .iter()
+                    .filter(|one| is_in(one, &engine) && present.contains(&one.engine_name))
+                {
+                    if let Err(error) = self.remove(&record.engine_name).await {
+                        tracing::warn!(volume = record.key.name, %error, "cannot delete a volume");
+                    }
+                }
+            }
+            let changed = async { assignment.wait_for(|new| doomed(new) != records).await.is_ok() };
+            drop(tokio::time::timeout(LISTING_INTERVAL, changed).await);
+        }
+    }
+}

@@ -1,0 +1,164 @@
+//! `volume list` and `volume inspect`.
+
+use std::collections::BTreeSet;
+
+use clap::Args;
+use revoada::client::nomad::NomadRequest;
+use revoada_core::text::byte_size;
+use revoada_scheduler::{DEFAULT_NAMESPACE, VolumeStatus, VolumeSummary, WorkNodeStatus};
+use serde_json::json;
+
+use super::NamedVolume;
+use crate::connect::CommandContext;
+use crate::failure::{CommandExit, CommandOutcome};
+use crate::output::{OutputFormat, TableCell, TextStyle, TextTable, note, printable};
+
+/// The volumes to list.
+#[derive(Debug, Args)]
+pub struct ListArguments {
+    /// Namespace of the volumes [default: default]
+    #[arg(short = 'n', long, value_name = "NS", conflicts_with = "all_namespaces")]
+    namespace: Option<String>,
+    /// All namespaces
+    #[arg(short = 'A', long)]
+    all_namespaces: bool,
+}
+
+pub async fn list(context: &CommandContext, arguments: &ListArguments) -> CommandOutcome {
+    let named = arguments.namespace.as_deref().unwrap_or(DEFAULT_NAMESPACE);
+    let format = context.out.format(OutputFormat::Table);
+    let request = NomadRequest::get(&["revoada", "volumes"])
+        .with("namespace", if arguments.all_namespaces { "*" } else { named })
+        .with("sizes", &(format != OutputFormat::Name).to_string());
+    let volumes = super::read(context, &request).await?;
+    match format {
+        OutputFormat::Name => {
+            let names: BTreeSet<String> = volumes.iter().map(|volume| printable(&volume.name) + "\n").collect();
+            context.out.text(&String::from_iter(names))?;
+        }
+        OutputFormat::Table if volumes.is_empty() => {
+            note("no volume found (-n NS searches a namespace, -A all of them)")
+        }
+        _ => context.out.value(&json!({"items": volumes}), || {
+            table(&volumes, arguments.all_namespaces).render(context.out.device())
+        })?,
+    }
+    Ok(CommandExit::Done)
+}
+
+pub async fn inspect(context: &CommandContext, volume: &NamedVolume) -> CommandOutcome {
+    let copies = volume.copies(context).await?;
+    let text = || copies.iter().map(details).collect::<Vec<_>>().join("\n");
+    context.out.value(&json!({"items": copies}), text)?;
+    Ok(CommandExit::Done)
+}
+
+/// Returns the most important fact about a volume.
+fn condition(volume: &VolumeSummary) -> (&'static str, TextStyle) {
+    match (volume.status, volume.node_status) {
+        (VolumeStatus::Deleting, _) => ("deleting", TextStyle::Warn),
+        (_, None) => ("node removed", TextStyle::Bad),
+        (_, Some(WorkNodeStatus::Down)) => ("node down", TextStyle::Bad),
+        _ if volume.missing => ("missing", TextStyle::Bad),
+        (VolumeStatus::Released, _) => ("released", TextStyle::Warn),
+        _ if volume.allocations.is_empty() => ("idle", TextStyle::Good),
+        _ => ("in use", TextStyle::Good),
+    }
+}
+
+fn size(volume: &VolumeSummary) -> String {
+    volume.size_bytes.map_or_else(|| "-".to_owned(), byte_size)
+}
+
+fn or_dash(words: impl Iterator<Item = String>) -> String {
+    words
+        .reduce(|all, next| all + " " + &next)
+        .unwrap_or_else(|| "-".to_owned())
+}
+
+fn users(volume: &VolumeSummary) -> String {
+    or_dash(volume.users.iter().map(|user| format!("{}/{}", user.job, user.group)))
+}
+
+fn table(volumes: &[VolumeSummary], with_namespaces: bool) -> TextTable {
+    let skipped = usize::from(!with_namespaces);
+    let mut table = TextTable::new(&["NAMESPACE", "NAME", "NODE", "SIZE", "STATUS", "USERS"][skipped..]).wrapped();
+    for volume in volumes {
+        let (condition, style) = condition(volume);
+        let cells = [
+            volume.namespace.as_str().into(),
+            volume.name.as_str().into(),
+            volume.node.as_str().into(),
+            size(volume).into(),
+            TableCell::styled(condition, style),
+            users(volume).into(),
+        ];
+        table.row(cells.into_iter().skip(skipped));
+    }
+    table
+}
+
+fn details(volume: &VolumeSummary) -> String {
+    let origin = match &volume.image_folder {
+        Some(folder) => format!("an image declares it for {folder}"),
+        None if volume.from_image => "an image declares it".to_owned(),
+        None => "jobs name it".to_owned(),
+    };
+    let fields = [
+        ("name", volume.name.clone()),
+        ("namespace", volume.namespace.clone()),
+        ("node", format!("{} ({})", volume.node, volume.node_id.short())),
+        ("status", condition(volume).0.to_owned()),
+        ("size", size(volume)),
+        ("users", users(volume)),
+        ("allocations", or_dash(volume.allocations.iter().map(|id| id.short()))),
+        ("origin", origin),
+        (
+            "engine",
+            or_dash(
+                Some(volume.engine.clone())
+                    .into_iter()
+                    .filter(|engine| !engine.is_empty()),
+            ),
+        ),
+        ("engine name", volume.engine_name.clone()),
+        ("recorded", volume.recorded.clone()),
+    ];
+    let line = |(label, value): (&str, String)| printable(&format!("{label:<12} {value}")) + "\n";
+    fields.into_iter().map(line).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use revoada_scheduler::{VolumeUser, WorkId};
+
+    use super::*;
+    use crate::output::OutputDevice;
+
+    #[test]
+    fn the_list_has_a_row_for_each_node_of_a_name() {
+        let used = VolumeSummary {
+            name: "shop_db".to_owned(),
+            node: "node-1".to_owned(),
+            node_status: Some(WorkNodeStatus::Ready),
+            size_bytes: Some(129_394_278),
+            users: vec![VolumeUser {
+                job: "shop".to_owned(),
+                group: "db".to_owned(),
+            }],
+            allocations: vec![WorkId(1)],
+            ..VolumeSummary::default()
+        };
+        let left = VolumeSummary {
+            name: "shop_db".to_owned(),
+            node: "node-2".to_owned(),
+            ..VolumeSummary::default()
+        };
+        let expected = "\
+NAME     NODE    SIZE       STATUS        USERS
+shop_db  node-1  123.4 MiB  in use        shop/db
+shop_db  node-2  -          node removed  -
+";
+        assert_eq!(table(&[used, left], false).render(OutputDevice::PLAIN), expected);
+    }
+}

@@ -1,0 +1,121 @@
+//! `volume`: the data that jobs keep on nodes.
+
+mod adopt;
+mod delete;
+mod list;
+
+use clap::builder::NonEmptyStringValueParser;
+use clap::{Args, Subcommand};
+use revoada::client::nomad::NomadRequest;
+use revoada_core::error::ErrorKind;
+use revoada_scheduler::{DEFAULT_NAMESPACE, VolumeSummary};
+
+use super::job::api;
+use crate::connect::CommandContext;
+use crate::failure::{CliError, CommandOutcome};
+use crate::output::OutputFormat;
+
+/// Lists and manages the volumes of jobs
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  revoada volume list -A
+  revoada volume inspect shop_db
+  revoada volume delete shop_db --node node-2
+  revoada volume adopt shop_db --to node-3     after node-3 has joined again
+
+A volume stays on its node until you delete it, also after its job is gone.")]
+pub struct VolumeArguments {
+    #[command(subcommand)]
+    pub what: VolumeSubcommand,
+}
+
+/// The subcommands of `volume`.
+#[derive(Debug, Subcommand)]
+pub enum VolumeSubcommand {
+    /// Lists the volumes, with their nodes, sizes and users
+    List(list::ListArguments),
+    /// Shows everything about a volume
+    Inspect(NamedVolume),
+    /// Deletes a volume that no job uses, with its files
+    Delete(delete::DeleteArguments),
+    /// Uses data that a node's engine already has as a volume
+    Adopt(adopt::AdoptArguments),
+}
+
+/// A volume.
+#[derive(Debug, Clone, Args)]
+pub struct NamedVolume {
+    /// Name of the volume
+    #[arg(value_name = "VOLUME", value_parser = NonEmptyStringValueParser::new())]
+    pub name: String,
+    /// Namespace of the volume
+    #[arg(short = 'n', long, value_name = "NS", default_value = DEFAULT_NAMESPACE)]
+    pub namespace: String,
+    /// Name or id of its node, if several nodes have a volume of this name
+    #[arg(long, value_name = "NODE", value_parser = NonEmptyStringValueParser::new())]
+    pub node: Option<String>,
+}
+
+impl NamedVolume {
+    /// Returns the segments of its path in the API.
+    pub fn path(&self) -> [&str; 3] {
+        ["revoada", "volume", &self.name]
+    }
+
+    /// Adds its namespace and its node to a request.
+    pub fn request(&self, request: NomadRequest) -> NomadRequest {
+        let request = request.with("namespace", &self.namespace);
+        match &self.node {
+            Some(node) => request.with("node", node),
+            None => request,
+        }
+    }
+
+    /// Reads the volumes of its name, with their sizes; at least one.
+    pub async fn copies(&self, context: &CommandContext) -> Result<Vec<VolumeSummary>, CliError> {
+        let request = self.request(NomadRequest::get(&self.path())).with("sizes", "true");
+        read(context, &request).await
+    }
+}
+
+/// Sends a request about volumes.
+async fn call(context: &CommandContext, request: &NomadRequest) -> Result<serde_json::Value, CliError> {
+    match api::call(context, request).await {
+        Ok(reply) => Ok(reply.body),
+        Err(error) if error.failure.message == "404 page not found" => {
+            let message = "the cluster's leader is older than 0.8.0, and keeps no records of volumes";
+            Err(CliError::new(ErrorKind::Unsupported, message)
+                .hint("upgrade all nodes, and run `revoada upgrade finish`"))
+        }
+        Err(error) if error.failure.message.starts_with("there is no volume") => {
+            Err(error.hint("`revoada volume list -A` shows all volumes"))
+        }
+        Err(error) => Err(error),
+    }
+}
+
+async fn read(context: &CommandContext, request: &NomadRequest) -> Result<Vec<VolumeSummary>, CliError> {
+    serde_json::from_value(call(context, request).await?).map_err(|error| {
+        CliError::because(
+            ErrorKind::Unsupported,
+            "cannot read the leader's list of volumes",
+            &error,
+        )
+    })
+}
+
+pub async fn run(context: &CommandContext, arguments: VolumeArguments) -> CommandOutcome {
+    let format = context.out.format(OutputFormat::Table);
+    let lists_names = format == OutputFormat::Name && matches!(arguments.what, VolumeSubcommand::List(_));
+    if !(lists_names || matches!(format, OutputFormat::Table | OutputFormat::Json | OutputFormat::Yaml)) {
+        return Err(context.out.unsupported(format));
+    }
+    api::require(context).await?;
+    match arguments.what {
+        VolumeSubcommand::List(arguments) => list::list(context, &arguments).await,
+        VolumeSubcommand::Inspect(volume) => list::inspect(context, &volume).await,
+        VolumeSubcommand::Delete(arguments) => delete::run(context, &arguments).await,
+        VolumeSubcommand::Adopt(arguments) => adopt::run(context, &arguments).await,
+    }
+}
