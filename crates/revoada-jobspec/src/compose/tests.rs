@@ -174,6 +174,24 @@ volumes: {data: }
 }
 
 #[test]
+fn a_service_can_discard_the_volumes_of_its_image() {
+    let keeps = |keys: &str| {
+        let job = empty().admit(&service(keys)).job;
+        revoada_scheduler::keeps_image_volumes(&job, &job.task_groups[0])
+    };
+    let rules = [
+        "x-other: 1",
+        "x-revoada: {image_volumes: keep}",
+        "x-revoada: {image_volumes: discard}",
+    ];
+    assert_eq!(rules.map(keeps), [true, true, false]);
+    let expected = "services.a.x-revoada.image_volumes: \"no\" is not keep or discard";
+    assert_eq!(empty().problems(&service("x-revoada: {image_volumes: 'no'}")), expected);
+    let misspelled = empty().problems(&service("x-revoada: {image_volume: discard}"));
+    assert_eq!(misspelled, "services.a.x-revoada.image_volume: is an unknown key");
+}
+
+#[test]
 fn variables_come_from_the_environment_and_then_from_files() {
     let dotenv = "# note\nA=file\nexport B = two # note\nC=\"$B\\n\\$B\" # note\nD='$B\n#'\nEMPTY=\n";
     let project = ComposeProject::new(&[(".env", dotenv), ("more", "E=${A}\nA=more\nB\n")], &[("A", "own")]);

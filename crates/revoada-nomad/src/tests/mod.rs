@@ -2,6 +2,7 @@
 
 mod cluster;
 mod permissions;
+mod volumes;
 
 use axum::http::StatusCode;
 use revoada_scheduler::{AllocationState, ClientStatus, NodeFingerprint, ServiceInstance, WorkCommand};

@@ -65,7 +65,7 @@ spec:
 ";
 
 /// Gives each node a podman whose store is in the cluster's folder, with an image of busybox.
-fn with_podman(rig: &mut JobsRig) {
+pub fn with_podman(rig: &mut JobsRig) {
     let folder = rig.cluster.path().to_owned();
     let image = "mkdir -p bb/bin bb/tmp bb/etc && cp /bin/busybox bb/bin/ && bb/bin/busybox --install bb/bin && tar -C bb -cf bb.tar .";
     succeeds(
@@ -102,7 +102,7 @@ fn with_podman(rig: &mut JobsRig) {
 }
 
 /// Waits until the logs of a job have so many lines with a text, and returns those.
-async fn logged(rig: &JobsRig, job: &str, text: &str, count: usize) -> Vec<String> {
+pub async fn logged(rig: &JobsRig, job: &str, text: &str, count: usize) -> Vec<String> {
     until(&format!("{job} logs {text:?}"), 3 * PATIENCE, async || {
         let log = printed(&rig.command(0, &["logs", job]).output().unwrap());
         let found: Vec<String> = log

@@ -8,5 +8,6 @@ pub mod rig;
 mod stale;
 mod switching;
 pub mod untrusted;
+mod volumes;
 
 pub use rig::{JobsRig, raw_job};
