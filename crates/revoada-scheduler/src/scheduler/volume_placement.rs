@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use revoada_core::text::{enumerated, shell_word};
 
-use super::data_claims::{DataPin, GroupData, NAMED_VOLUME, volumes_of};
+use super::data_claims::{DataPin, GroupData, NAMED_VOLUME, has_started, volumes_of};
 use super::volumes::{GroupMounts, as_arguments, claim_of_volumes};
 use crate::{
     DataClaim, DataClaimKey, JobRecord, JobSpec, JobType, NamespacedName, TaskGroup, VolumeKey, VolumeRecord,
@@ -238,7 +238,7 @@ impl GroupVolumes {
                 copies.retain(|copy| (is_one || claim.is_some()) && (copy.job.is_empty() || copy.job == key.job.name));
             }
             if copies.is_empty() && is_common && (data.is_translated || data.is_tied) {
-                copies.extend(about_to_exist(state, data, key, &entry));
+                copies.extend(about_to_exist(state, data, key, name));
             }
             if !copies.is_empty() {
                 needed.insert(name.to_owned(), copies);
@@ -248,27 +248,50 @@ impl GroupVolumes {
     }
 }
 
-/// Returns the record that a volume will have once another instance, which was placed already, has started.
-fn about_to_exist(
-    state: &WorkState,
-    data: &GroupData,
-    key: &DataClaimKey,
-    entry: &String,
-) -> Option<Arc<VolumeRecord>> {
-    let mut claims = state.claims_in(&key.job.namespace);
-    let claim = claims.find(|claim| {
-        claim.provisional
-            && claim.key != *key
-            && (data.is_translated || claim.key.job == key.job)
-            && claim.volumes.contains(entry)
+/// Returns the record that a volume will have once the allocation of another instance has created it.
+fn about_to_exist(state: &WorkState, data: &GroupData, key: &DataClaimKey, name: &str) -> Option<Arc<VolumeRecord>> {
+    let (namespace, entry) = (&key.job.namespace, format!("{NAMED_VOLUME}{name}"));
+    let jobs = state
+        .range::<JobRecord>(NamespacedName::new(namespace, "")..)
+        .map(|job| &job.key);
+    let others = jobs
+        .take_while(|job| data.is_translated && job.namespace == *namespace)
+        .filter(|job| **job != key.job);
+    let mut allocations = [&key.job]
+        .into_iter()
+        .chain(others)
+        .flat_map(|job| state.allocations_of_job(job));
+    let mut without = BTreeSet::new();
+    let creator = allocations.find(|one| {
+        let group = (&one.job, one.job_version, &one.group);
+        let is_own = one.job == key.job && (&one.group, one.index) == (&key.group, key.index);
+        // The volume of a task that runs has a record by now, which a user may have released.
+        let is_recorded = || {
+            has_started(one)
+                && state
+                    .volumes_named(namespace, name)
+                    .any(|copy| copy.key.node == one.node)
+        };
+        if is_own || one.state.status.is_terminal() || without.contains(&group) || is_recorded() {
+            return false;
+        }
+        let job = state
+            .version_of(one)
+            .map(|version| &*version.job)
+            .filter(|job| job.kind != JobType::System);
+        let mounts = job
+            .and_then(|job| job.group(&one.group))
+            .is_some_and(|group| volumes_of(group, one.index).contains(&entry));
+        without.extend((!mounts).then_some(group));
+        mounts
     })?;
     Some(Arc::new(VolumeRecord {
         key: VolumeKey {
-            namespace: key.job.namespace.clone(),
-            name: entry.strip_prefix(NAMED_VOLUME)?.to_owned(),
-            node: claim.node,
+            namespace: namespace.clone(),
+            name: name.to_owned(),
+            node: creator.node,
         },
-        node_name: claim.node_name.clone(),
+        node_name: creator.node_name.clone(),
         ..VolumeRecord::default()
     }))
 }

@@ -227,7 +227,7 @@ fn check_convergence(mut bench: SchedulerBench) {
     assert_eq!((summary.queued, summary.starting, summary.running), (0, 0, 3));
 }
 
-fn settings(cases: u32) -> ProptestConfig {
+pub(super) fn settings(cases: u32) -> ProptestConfig {
     ProptestConfig {
         cases,
         failure_persistence: None,

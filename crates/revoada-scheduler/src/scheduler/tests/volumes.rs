@@ -244,6 +244,24 @@ fn a_service_that_needs_volumes_of_two_nodes_waits_and_a_running_one_keeps_its_o
 }
 
 #[test]
+fn of_two_services_on_different_nodes_that_gain_one_new_volume_only_one_creates_it() {
+    let mut story = VolumeBench::new(2);
+    story.run(compose(&[
+        service("a", &["orders"], "n1"),
+        service("b", &["photos"], "n2"),
+    ]));
+    story.run(compose(&[
+        service("a", &["orders", "new"], ""),
+        service("b", &["photos", "new"], ""),
+    ]));
+    assert_eq!(story.bench.state.volumes_named(DEFAULT_NAMESPACE, "new").count(), 1);
+    assert_eq!(
+        story.bench.state.get::<JobRecord>(&key("shop")).unwrap().waiting.len(),
+        1
+    );
+}
+
+#[test]
 fn the_volume_of_an_image_binds_its_service_until_that_discards_it() {
     let mut story = VolumeBench::new(2);
     story.run(compose(&[service("db", &[], "n2")]));
@@ -415,7 +433,7 @@ fn the_stored_form_of_a_volume_is_pinned() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(48))]
+    #![proptest_config(super::properties::settings(48))]
 
     /// Nobody releases data here, so a second copy of a volume would be a start on an empty one.
     #[test]
@@ -458,7 +476,7 @@ proptest! {
             let records: Vec<_> = story.bench.state.all::<VolumeRecord>().collect();
             let names: BTreeSet<_> = records.iter().map(|one| &one.key.name).collect();
             let recorded: BTreeSet<_> = records.iter().map(|one| &one.engine_name).collect();
-            prop_assert_eq!(names.len(), records.len(), "step {}: {:#?}", step, records);
+            prop_assert_eq!(names.len(), records.len(), "step {}: {:?}", step, records);
             prop_assert_eq!(recorded, story.engines.values().flatten().collect::<BTreeSet<_>>());
         }
     }
