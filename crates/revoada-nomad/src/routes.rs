@@ -260,6 +260,7 @@ fn handler<'a>(
         (&Method::GET, ["acl", "token", "self"]) => Box::pin(acl::own_token(call)),
         (&Method::GET, ["revoada", "volumes"]) => Box::pin(volumes::list(call)),
         (&Method::GET, ["revoada", "volume", name]) => Box::pin(volumes::inspect(call, name)),
+        (&Method::GET, ["revoada", "volume", name, "deletable"]) => Box::pin(volumes::check_deletion(call, name)),
         (&Method::DELETE, ["revoada", "volume", name]) => Box::pin(volumes::delete(call, name)),
         (&Method::DELETE, ["job", id]) => Box::pin(job_changes::deregister(call, id)),
         (&Method::DELETE, ["var", path]) => Box::pin(variables::change(call, None, path)),

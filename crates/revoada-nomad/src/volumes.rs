@@ -56,19 +56,27 @@ pub(crate) async fn inspect(call: &mut NomadCall, name: &str) -> NomadAnswer {
     answer(call, &state, found.into_iter().cloned().collect()).await
 }
 
-/// With `?dry_run=true`, it only checks that the volume can be deleted.
+/// Answers as a deletion would, without deleting.
+pub(crate) async fn check_deletion(call: &mut NomadCall, name: &str) -> NomadAnswer {
+    let key = call.key_to_change(name)?;
+    call.require(NomadPermission::on_volume(AccessVerb::Delete, VOLUMES, &key))
+        .await?;
+    let state = state_with_volumes(call).await?;
+    WorkState::clone(&state).execute(deletion(call, &state, &key)?, call.cluster().now_ns())?;
+    Ok(with_index(call.json(&json!({})), state.index()))
+}
+
+fn deletion(call: &NomadCall, state: &WorkState, key: &NamespacedName) -> Result<WorkCommand, NomadRefusal> {
+    let volume = state.find_volume(&key.namespace, &key.name, call.query.get("node"))?;
+    Ok(WorkCommand::Volume(VolumeCommand::Delete(volume.key.clone())))
+}
+
 pub(crate) async fn delete(call: &mut NomadCall, name: &str) -> NomadAnswer {
     let key = call.key_to_change(name)?;
     let needed = NomadPermission::on_volume(AccessVerb::Delete, VOLUMES, &key);
     call.authorize(audited("delete", &key), needed).await?;
     let state = state_with_volumes(call).await?;
-    let volume = state.find_volume(&key.namespace, name, call.query.get("node"))?;
-    let command = WorkCommand::Volume(VolumeCommand::Delete(volume.key.clone()));
-    if call.query.flag("dry_run")? {
-        WorkState::clone(&state).execute(command, call.cluster().now_ns())?;
-        return Ok(with_index(call.json(&json!({})), state.index()));
-    }
-    let outcome = call.execute(command).await?;
+    let outcome = call.execute(deletion(call, &state, &key)?).await?;
     call.written(&outcome, json!({}))
 }
 
@@ -98,6 +106,7 @@ async fn answer(call: &NomadCall, state: &Arc<WorkState>, volumes: Vec<Arc<Volum
         .server
         .offload(Box::new(move || Ok(own.volume_summaries(&volumes))))
         .await?;
+    summaries.sort_by(|a, b| (&a.namespace, &a.name, &a.node).cmp(&(&b.namespace, &b.name, &b.node)));
     if call.query.flag("sizes")? {
         add_sizes(call, &mut summaries).await;
     }

@@ -45,7 +45,7 @@ async fn viewers_list_editors_delete_administrators_adopt_and_the_audit_log_has_
         (&viewer, "GET /v1/revoada/volume/data?namespace=other", 403),
         (&viewer, "GET /v1/revoada/volumes?namespace=other", 403),
         (&viewer, "DELETE /v1/revoada/volume/data", 403),
-        (&editor, "DELETE /v1/revoada/volume/data?dry_run=true", 200),
+        (&editor, "GET /v1/revoada/volume/data/deletable", 200),
         (&editor, "DELETE /v1/revoada/volume/data?node=node-2", 404),
         (&editor, "DELETE /v1/revoada/volume/data?node=node-1", 200),
         (&local_admin, "PUT /v1/revoada/volume/old/adopt?to=node-1", 403),

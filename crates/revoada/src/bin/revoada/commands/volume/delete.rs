@@ -30,9 +30,9 @@ pub struct DeleteArguments {
 
 pub async fn run(context: &CommandContext, arguments: &DeleteArguments) -> CommandOutcome {
     let mut volume = arguments.volume.clone();
-    let deletion = |volume: &NamedVolume| volume.request(NomadRequest::delete(&volume.path()));
     // Nobody is asked to confirm what the leader would refuse.
-    super::call(context, &deletion(&volume).with("dry_run", "true").repeatable()).await?;
+    let check = NomadRequest::get(&[&volume.path()[..], &["deletable"]].concat());
+    super::call(context, &volume.request(check)).await?;
     let copies = volume.copies(context).await?;
     let [copy] = &copies[..] else {
         return Err(CliError::new(ErrorKind::Conflict, "the volume has just changed").hint("run the command again"));
@@ -47,7 +47,7 @@ pub async fn run(context: &CommandContext, arguments: &DeleteArguments) -> Comma
     );
     context.confirm(&printable(&question), arguments.yes).await?;
     volume.node = Some(copy.node_id.to_string());
-    super::call(context, &deletion(&volume)).await?;
+    super::call(context, &volume.request(NomadRequest::delete(&volume.path()))).await?;
     let is_reachable = copy.node_status == Some(WorkNodeStatus::Ready);
     let is_done = is_reachable && tokio::time::timeout(WAIT_MAX, gone(context, &volume)).await == Ok(true);
     let (action, sentence) = match copy.node_status {
