@@ -232,12 +232,6 @@ impl WorkState {
         volumes.into_iter().map(summary).collect()
     }
 
-    /// Describes the volumes that stay behind when a node is drained or removed, with the jobs that use them.
-    pub fn volumes_left_on(&self, node: WorkId) -> Vec<VolumeSummary> {
-        let volumes = self.volumes_on_node(node);
-        self.volume_summaries(volumes.filter(|volume| volume.status != VolumeStatus::Deleting && !volume.missing))
-    }
-
     pub(super) fn run_volume_command(&mut self, command: VolumeCommand) -> Result<(), WorkRefused> {
         match command {
             VolumeCommand::Enable => self.record_claimed_volumes(),

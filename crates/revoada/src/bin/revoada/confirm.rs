@@ -6,12 +6,17 @@ use tokio::sync::oneshot;
 
 use crate::failure::CliError;
 
+/// Returns true if there is a terminal to ask on.
+pub fn can_ask() -> bool {
+    io::stdin().is_terminal() && io::stderr().is_terminal()
+}
+
 /// Asks for a confirmation on a terminal, unless `yes` gives it. Without a terminal this is an error.
 pub async fn confirm(what: &str, yes: bool) -> Result<(), CliError> {
     if yes {
         return Ok(());
     }
-    if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
+    if !can_ask() {
         return Err(CliError::invalid(format!("this needs a confirmation: {what}"))
             .hint("pass --yes to confirm it without a terminal"));
     }

@@ -11,6 +11,7 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use super::departure;
+use super::volume::left_behind;
 use crate::confirm::confirm;
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
@@ -31,8 +32,9 @@ Examples:
 
 If this node is a voter, another node replaces it first. Files and images that
 only this node has are copied to another node. Then the data of the node is
-deleted, and the machine can join again. Older data and settings that `join`
-has kept, in former-TIME and removed-CLUSTER.yaml, stay. `revoada remove NODE`
+deleted, and the machine can join again. Volumes of jobs stay in the container
+engine; the command names them first. Older data and settings that `join` has
+kept, in former-TIME and removed-CLUSTER.yaml, stay too. `revoada remove NODE`
 removes a node from another machine, even if the node is down.")]
 pub struct LeaveArguments {
     /// Does not ask for confirmation
@@ -73,13 +75,18 @@ pub async fn run(context: &CommandContext, arguments: &LeaveArguments) -> Comman
         .map_err(|error| CliError::because(ErrorKind::Invalid, "the node of this machine cannot be used", &error))?;
     folders.must_hold_data(&config)?;
     let name = &config.name;
+    let asks_cluster = !arguments.force && !folders.was_removed();
+    let client = Client::new(Endpoint::socket(folders.control()), node_client::options())?;
+    // Root on an untrusted machine may list nothing.
+    if asks_cluster && !folders.untrusted().exists() {
+        left_behind::warn(&client, name).await;
+    }
     confirm(
         &format!("this removes {name} from its cluster and deletes its data"),
         arguments.yes,
     )
     .await?;
-    if !arguments.force && !folders.was_removed() {
-        let client = Client::new(Endpoint::socket(folders.control()), node_client::options())?;
+    if asks_cluster {
         let explain = |error: ClientError| match error.kind() {
             ErrorKind::Unavailable => CliError::from(error).hint(format!(
                 "a removal needs a quorum; if only this node is cut off, run `revoada remove {name}` on another node, \

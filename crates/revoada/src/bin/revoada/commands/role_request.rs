@@ -13,6 +13,8 @@ use revoada_store::admin::{ClusterStatus, GrantedRoleRequest, RoleRequest};
 
 use super::departure::{self, OUTAGE_MAX};
 use super::job::drain::{note_allocations, wait_until_empty};
+use super::volume::left_behind;
+use crate::confirm::can_ask;
 use crate::connect::{CommandContext, RespondingNode};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::local::machine::MachineFolders;
@@ -40,12 +42,14 @@ one. Its key is refused from then on, and its machine can join again with
 `revoada join`. `revoada drain node-3` first evicts its Pods gracefully. On the
 machine itself, `revoada leave` also deletes the data.
 
+Volumes of jobs stay on the node. The command names them first.
+
 If the node may have the operator token, the cluster refuses that token from
 then on. `revoada token rotate operator` creates a new one.")]
 pub struct RemovedNode {
     /// Name or id of the node
     pub node: String,
-    /// Skips the confirmation prompt, which appears when only the current context selects the cluster
+    /// Skips the confirmation prompt, which appears if the node has volumes, or only the current context selects the cluster
     #[arg(long)]
     pub yes: bool,
     /// Does not wait for copies of data that only this node has, as for a stolen machine
@@ -105,6 +109,7 @@ pub async fn drain(context: &CommandContext, DrainArguments { of, keep_pods }: &
         Departure::Drain
     };
     let granted = depart(context, &of.node, departure, of.wait).await?;
+    warn_of_volumes(context, &granted.node).await;
     if of.wait {
         wait_until_empty(context, &granted.node).await?;
     } else if !context.out.is_json() {
@@ -130,6 +135,14 @@ pub async fn depart(
     let granted = departure::until_granted(&context.out, node, departure, attempt).await?;
     note_topology(&granted);
     Ok(granted)
+}
+
+/// Names the volumes that stay on a node. Returns true if there are any.
+async fn warn_of_volumes(context: &CommandContext, node: &str) -> bool {
+    match context.find().await {
+        Ok(found) => left_behind::warn(&found.client, node).await,
+        Err(_) => false,
+    }
 }
 
 /// Lets Kubernetes schedule Pods to a node again, if the cluster runs it. It waits out a short outage.
@@ -163,9 +176,12 @@ pub async fn restore(context: &CommandContext, of: &OfNode) -> CommandOutcome {
 
 /// Removes a node, and returns when the cluster no longer has it. Another node replaces it first, if it votes.
 pub async fn remove(context: &CommandContext, RemovedNode { node, yes, force }: &RemovedNode) -> CommandOutcome {
-    context
-        .confirm_target(&format!("the node {node:?} will be removed permanently"), *yes)
-        .await?;
+    let question = format!("the node {node:?} will be removed permanently");
+    if warn_of_volumes(context, node).await && can_ask() {
+        context.confirm(&question, *yes).await?;
+    } else {
+        context.confirm_target(&question, *yes).await?;
+    }
     let voters_before = context.find().await?.status.cluster.redundancy.voters_declared;
     let had_token = !context.out.is_json() && accepts_operator_token(context).await == Some(true);
     let departure = if *force {

@@ -2,6 +2,7 @@
 
 mod adopt;
 mod delete;
+pub mod left_behind;
 mod list;
 
 use clap::builder::NonEmptyStringValueParser;
