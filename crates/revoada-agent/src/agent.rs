@@ -341,6 +341,10 @@ impl NodeAgent {
         self.detach().await;
     }
 
+    pub(crate) fn shared(&self) -> &AgentShared {
+        &self.shared
+    }
+
     /// Returns its settings.
     pub(crate) fn settings(&self) -> &AgentSettings {
         &self.shared.settings

@@ -20,6 +20,7 @@ pub fn helper_main(arguments: &[OsString]) -> ExitCode {
         (Some("enter"), rest) => return confinement::enter_main(rest),
         (Some("supervise"), [folder]) => supervisor::supervise_main(folder.as_ref()),
         (Some("guard"), [device]) => guard::guard_main(device.as_ref()),
+        (Some("volume"), [mode, folder]) => crate::volume_program::main(mode, folder.as_ref()),
         (Some("probe"), [folder]) => confinement::probe_main(folder.as_ref()).map_err(io::Error::other),
         _ => {
             eprintln!("only nodes run `revoada task`; to run a job, use `revoada apply -f FILE`");

@@ -41,6 +41,7 @@ mod system;
 mod task;
 mod task_paths;
 mod templates;
+mod volume_program;
 
 pub use agent::{NodeAgent, TaskLease};
 pub use duplex::body_of;

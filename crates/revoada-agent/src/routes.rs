@@ -11,6 +11,7 @@ mod stats;
 mod tail;
 #[cfg(test)]
 mod tests;
+mod volume_data;
 
 use std::io;
 use std::path::PathBuf;
@@ -97,6 +98,10 @@ impl NodeAgent {
     pub async fn answer(&self, request: Request) -> Response {
         if request.uri().path() == "/v1/client/volumes" {
             return json_answer(&json!(self.volume_sizes().await));
+        }
+        if request.uri().path() == "/v1/client/volume-data" {
+            let answer = Box::pin(volume_data::answer(self.shared(), request)).await;
+            return answer.unwrap_or_else(ClientRefusal::into_answer);
         }
         let answer = Box::pin(route(Arc::new(self.clone()), request)).await;
         answer.unwrap_or_else(ClientRefusal::into_answer)

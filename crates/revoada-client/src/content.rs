@@ -26,7 +26,7 @@ const UPLOAD_STALL_MAX: Duration = Duration::from_secs(90);
 /// The slowest copy to a second node that a client waits for, in bytes per second.
 const COPY_RATE_MIN: u64 = 1 << 20;
 /// Stands for no time limit.
-const YEAR: Duration = Duration::from_secs(365 * 86_400);
+pub(super) const YEAR: Duration = Duration::from_secs(365 * 86_400);
 
 /// A file that the nodes share.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

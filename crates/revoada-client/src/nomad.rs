@@ -3,11 +3,15 @@
 //! The answers have [types](crate::nomad_answers), and refusals become the errors of every other call. Nomad's own listener
 //! is not used: a command would need a second address and a token for it.
 
+use std::io;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use http_body_util::BodyExt as _;
-use hyper::body::Incoming;
+use futures::StreamExt as _;
+use futures::stream::BoxStream;
+use http_body_util::{BodyExt as _, StreamBody};
+use hyper::body::{Frame, Incoming};
 use hyper::header::HeaderMap;
 use hyper::upgrade::Upgraded;
 use hyper::{Method, StatusCode};
@@ -17,7 +21,8 @@ use revoada_net::http_client::SentBody;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use super::error::ClientError;
+use super::content::YEAR;
+use super::error::{Cause, ClientError};
 use super::failure::{Failure, FailureBody};
 use super::http::{BufferedAnswer, Client, OutgoingRequest};
 use super::path::PathBuilder;
@@ -147,8 +152,15 @@ impl Client {
         &self,
         request: &NomadRequest,
     ) -> Result<NomadReply<T>, ClientError> {
-        let (mutation, timeout) = (request.mutation, self.options().answer_timeout);
-        let answered = self.send(self.outgoing(request)).await?;
+        self.nomad_reply(self.outgoing(request)).await
+    }
+
+    async fn nomad_reply<T: DeserializeOwned + Default>(
+        &self,
+        request: OutgoingRequest,
+    ) -> Result<NomadReply<T>, ClientError> {
+        let (mutation, timeout) = (request.mutation, request.timeout);
+        let answered = self.send(request).await?;
         let BufferedAnswer { status, headers, bytes } = self.whole(answered, mutation, timeout).await?;
         if !status.is_success() {
             return Err(refusal(status, &headers, &bytes));
@@ -168,17 +180,46 @@ impl Client {
 
     /// Opens a stream of Nomad's API.
     pub async fn nomad_frames(&self, request: &NomadRequest) -> Result<NomadFrames, ClientError> {
+        Ok(NomadFrames {
+            client: self.clone(),
+            body: self.nomad_body(request).await?,
+            buffer: Vec::new(),
+        })
+    }
+
+    /// Opens a stream of bytes. Dropping it ends the request.
+    pub async fn nomad_download(
+        &self,
+        request: &NomadRequest,
+    ) -> Result<BoxStream<'static, io::Result<Bytes>>, ClientError> {
+        let chunks = self.nomad_body(request).await?.into_data_stream();
+        Ok(chunks.map(|chunk| chunk.map_err(io::Error::other)).boxed())
+    }
+
+    /// Sends `chunks` as the body of a request, and waits for its answer without a time limit.
+    pub async fn nomad_upload(
+        &self,
+        request: &NomadRequest,
+        chunks: BoxStream<'static, io::Result<Bytes>>,
+    ) -> Result<NomadReply<Value>, ClientError> {
+        let frames = chunks.map(|chunk| chunk.map(Frame::data).map_err(Cause::from));
+        let request = OutgoingRequest {
+            body: SentBody::new(StreamBody::new(frames)),
+            content_type: Some("application/octet-stream"),
+            timeout: YEAR,
+            ..self.outgoing(request)
+        };
+        self.nomad_reply(request).await
+    }
+
+    async fn nomad_body(&self, request: &NomadRequest) -> Result<Incoming, ClientError> {
         let answered = self.send(self.outgoing(request)).await?;
         if !answered.response.status().is_success() {
             let BufferedAnswer { status, headers, bytes } =
                 self.whole(answered, false, self.options().answer_timeout).await?;
             return Err(refusal(status, &headers, &bytes));
         }
-        Ok(NomadFrames {
-            client: self.clone(),
-            body: answered.response.into_body(),
-            buffer: Vec::new(),
-        })
+        Ok(answered.response.into_body())
     }
 
     /// Opens a WebSocket of Nomad's API, and returns the connection behind its handshake. `nonce` has to be random.

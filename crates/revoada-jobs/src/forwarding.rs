@@ -86,6 +86,12 @@ impl JobsService {
         {
             return response;
         }
+        if NomadApi::is_upload(reroot(&parts.uri, path::API, "").path()) {
+            // A second attempt has no body, and the import fails.
+            let mut body = Some(body);
+            let mut request = || Request::from_parts(parts.clone(), body.take().unwrap_or_default());
+            return self.ask_leader(&mut request, false).await;
+        }
         match read_body(body).await {
             Ok(body) => {
                 let mut request = || Request::from_parts(parts.clone(), Body::from(body.clone()));

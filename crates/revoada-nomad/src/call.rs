@@ -13,6 +13,7 @@ use revoada_store::access::{AccessControl, AuthenticatedCaller, CallerStanding};
 use revoada_store::audit::AuditTrail;
 use serde_json::Value;
 use tokio::sync::{RwLock, Semaphore};
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::events::EventBuffer;
 use crate::json::RequestFields;
@@ -20,6 +21,7 @@ use crate::limits::{AUDIT_REFERENCE_CHARS_MAX, BODY_BYTES_INLINE_MAX, BODY_BYTES
 use crate::permission::{NomadPermission, require_all};
 use crate::query::{ALL_NAMESPACES, NomadQuery};
 use crate::refusal::{JSON, NomadRefusal, response_of};
+use crate::transfer_runner::TransferRunner;
 use crate::{JobsCluster, JobsUnavailable, WorkFailure};
 
 /// The header with the id of the node that the client called.
@@ -34,6 +36,8 @@ pub(crate) struct NomadServer {
     pub audit: AuditTrail,
     pub access: AccessControl,
     pub events: EventBuffer,
+    pub transfers: Arc<TransferRunner>,
+    pub _transfer_task: AbortOnDropHandle<()>,
     pub requests: Arc<Semaphore>,
     pub workers: Arc<Semaphore>,
     /// Commands that submit a version share this lock. A caller without host access takes it alone while it looks at the

@@ -36,6 +36,8 @@ mod streams;
 mod submission;
 #[cfg(test)]
 mod tests;
+mod transfer_runner;
+mod transfers;
 mod variables;
 mod volumes;
 

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use revoada_net::backoff::Backoff;
+
 /// The largest body with a job: its JSON, its file and the file's variables.
 pub(crate) const JOB_BODY_BYTES_MAX: usize = 3 * revoada_scheduler::limits::JOB_BYTES_MAX;
 /// The largest body of any other request. JSON may spell one byte of a variable with six.
@@ -51,3 +53,11 @@ pub(crate) const VOLUME_SIZES_WAIT_MAX: Duration = Duration::from_secs(5);
 pub(crate) const VOLUME_SIZES_NODES_MAX: usize = 32;
 /// The longest answer of a node with those.
 pub(crate) const VOLUME_SIZES_BYTES_MAX: usize = 1 << 20;
+/// The longest wait of an import for the start of its archive.
+pub(crate) const UPLOAD_WAIT_MAX: Duration = Duration::from_secs(15);
+/// The longest standstill of the archive of a move or an import.
+pub(crate) const TRANSFER_STALL_MAX: Duration = Duration::from_secs(300);
+/// The pauses before a step of those is repeated.
+pub(crate) const TRANSFER_PAUSES: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(30));
+/// The longest wait for a node to delete a volume.
+pub(crate) const VOLUME_DELETE_WAIT_MAX: Duration = Duration::from_secs(240);

@@ -17,6 +17,8 @@ pub(crate) const JOB_DISPATCH: &str = "jobs/dispatch";
 
 /// The records of volumes. The role `view` reads this resource, and none of its subresources.
 pub(crate) const VOLUMES: &str = "volumes";
+/// The files in a volume, which are as sensitive as a Secret.
+pub(crate) const VOLUME_CONTENT: &str = "volumes/content";
 
 /// An [`AccessRequest`] that owns its names, so that a stream can keep it.
 #[derive(Debug, Clone)]

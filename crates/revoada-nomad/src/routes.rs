@@ -30,9 +30,10 @@ use crate::permission::{JOB_SCALE, JOBS};
 use crate::query::{NomadQuery, decoded};
 use crate::read::{ReadRoute, ReadSubject, ReadView};
 use crate::refusal::NomadRefusal;
+use crate::transfer_runner::TransferRunner;
 use crate::{
     JobsCluster, acl, agent, allocations, client, deployments, event_stream, job_changes, jobs, namespaces, nodes,
-    search, submission, variables, volumes,
+    search, submission, transfers, variables, volumes,
 };
 
 /// The segments that may follow the id of a job.
@@ -62,7 +63,10 @@ pub struct NomadApi(Arc<NomadServer>);
 impl NomadApi {
     /// Starts to record events, until the cluster's channel of states closes. `access` creates the token of a bootstrap.
     pub fn start(cluster: Arc<dyn JobsCluster>, audit: AuditTrail, access: AccessControl) -> Self {
+        let transfers = TransferRunner::new(Arc::clone(&cluster));
         Self(Arc::new(NomadServer {
+            _transfer_task: transfers.start(),
+            transfers,
             events: EventBuffer::start(cluster.states()),
             cluster,
             audit,
@@ -80,6 +84,11 @@ impl NomadApi {
             let path = segments_of(uri.path());
             read_route(&path.iter().map(String::as_str).collect::<Vec<_>>()).is_some()
         }
+    }
+
+    /// Returns true if the body of a request to this path is a stream of any length.
+    pub fn is_upload(path: &str) -> bool {
+        path.starts_with("/v1/revoada/transfer/") && path.ends_with("/archive")
     }
 
     /// Answers a request whose path begins with `/v1/`.
@@ -261,6 +270,8 @@ fn handler<'a>(
         (&Method::GET, ["revoada", "volumes"]) => Box::pin(volumes::list(call)),
         (&Method::GET, ["revoada", "volume", name]) => Box::pin(volumes::inspect(call, name)),
         (&Method::GET, ["revoada", "volume", name, "deletable"]) => Box::pin(volumes::check_deletion(call, name)),
+        (&Method::GET, ["revoada", "volume", name, "export"]) => Box::pin(transfers::export(call, name)),
+        (&Method::GET, ["revoada", "transfer", id]) => Box::pin(transfers::get(call, id)),
         (&Method::DELETE, ["revoada", "volume", name]) => Box::pin(volumes::delete(call, name)),
         (&Method::DELETE, ["job", id]) => Box::pin(job_changes::deregister(call, id)),
         (&Method::DELETE, ["var", path]) => Box::pin(variables::change(call, None, path)),
@@ -287,6 +298,10 @@ fn put_handler<'a>(call: &'a mut NomadCall, path: &[&'a str], body: Body) -> Opt
         ["job", id, "periodic/force"] => Box::pin(job_changes::force_launch(call, id)),
         ["job", id, "release-data"] => Box::pin(job_changes::release_data(call, body, id)),
         ["revoada", "volume", name, "adopt"] => Box::pin(volumes::adopt(call, name)),
+        ["revoada", "volume", name, "import"] => Box::pin(transfers::import(call, name)),
+        ["revoada", "volume", name, "move"] => Box::pin(transfers::relocate(call, name)),
+        ["revoada", "volume", name, "cancel"] => Box::pin(transfers::cancel(call, name)),
+        ["revoada", "transfer", id, "archive"] => Box::pin(transfers::upload(call, body, id)),
         ["allocation", id, "stop"] => Box::pin(allocations::stop(call, id)),
         ["deployment", action, id] => Box::pin(deployments::change(call, body, id, DeploymentAction::parse(action)?)),
         ["node", id, action] => Box::pin(nodes::change(call, body, id, WorkNodeAction::parse(action)?)),

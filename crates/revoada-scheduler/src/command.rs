@@ -204,6 +204,8 @@ pub enum WorkCommand {
     DeleteNamespace(String),
     /// Changes the records of volumes.
     Volume(VolumeCommand),
+    /// Begins, advances or ends the move or import of a volume.
+    Transfer(super::TransferCommand),
     /// Deletes everything that has ended, whatever its age.
     CollectGarbage,
 }

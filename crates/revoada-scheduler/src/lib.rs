@@ -17,6 +17,7 @@ mod records;
 mod scheduler;
 mod spec;
 mod state;
+mod transfer;
 mod volume;
 
 pub use agent::*;
@@ -26,4 +27,5 @@ pub use records::*;
 pub use scheduler::*;
 pub use spec::*;
 pub use state::*;
+pub use transfer::*;
 pub use volume::*;

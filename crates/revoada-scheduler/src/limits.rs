@@ -66,3 +66,11 @@ pub const CLAIM_VOLUMES_MAX: usize = 256;
 pub const VOLUMES_PER_NODE_MAX: usize = 4_096;
 /// The most volumes of an untrusted node that are recorded.
 pub const UNTRUSTED_VOLUMES_MAX: usize = 256;
+/// The most moves and imports of volumes at a time.
+pub const TRANSFERS_MAX: usize = 16;
+/// The most records of those that are kept after their end.
+pub const TRANSFERS_KEPT: usize = 64;
+/// The longest reason for the failure of one.
+pub const TRANSFER_FAILURE_BYTES_MAX: usize = 2_048;
+/// The longest name of a volume that an import creates.
+pub const IMPORTED_NAME_BYTES_MAX: usize = 255;

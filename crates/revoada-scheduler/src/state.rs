@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::scheduler::SchedulerMemory;
 use super::{
     Allocation, DataClaim, DataClaimKey, JobDeployment, JobEvaluation, JobNamespace, JobRecord, JobVariable,
-    JobVersion, NamespacedName, RecordIndexes, VolumeKey, VolumeRecord, WorkId, WorkNode,
+    JobVersion, NamespacedName, RecordIndexes, VolumeKey, VolumeRecord, VolumeTransfer, WorkId, WorkNode,
 };
 
 /// A table of the state. Its letter begins the keys of its records.
@@ -29,6 +29,7 @@ pub enum WorkTable {
     Nodes = b'n',
     Volumes = b'o',
     Namespaces = b's',
+    Transfers = b't',
     Versions = b'v',
     Variables = b'x',
 }
@@ -134,6 +135,7 @@ pub struct WorkState {
     variables: RecordTable<JobVariable>,
     namespaces: RecordTable<JobNamespace>,
     volumes: RecordTable<VolumeRecord>,
+    transfers: RecordTable<VolumeTransfer>,
     volumes_by_node: OrdMap<WorkId, OrdSet<VolumeKey>>,
     allocations_by_job: IdsBy<NamespacedName>,
     allocations_by_node: IdsBy<WorkId>,
@@ -216,6 +218,7 @@ records! {
     WorkNode: Nodes nodes, WorkId = |node| node.id;
     DataClaim: Claims claims, DataClaimKey = |claim| claim.key.clone();
     VolumeRecord: Volumes volumes, VolumeKey = |volume| volume.key.clone(), volumes_by_node by key.node;
+    VolumeTransfer: Transfers transfers, WorkId = |transfer| transfer.id;
     JobVariable: Variables variables, NamespacedName = |variable| variable.key.clone();
     JobNamespace: Namespaces namespaces, String = |namespace| namespace.name.clone();
 }

@@ -23,6 +23,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("revoada-store", &["revoada-core"]),
     ("revoada-scheduler", &["revoada-core"]),
     ("revoada-net", &[]),
+    ("revoada-volumes", &[]),
     ("revoada-supervise", &["revoada-net", "revoada-core"]),
     (
         "revoada-mesh",
@@ -73,7 +74,13 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("revoada-jobspec", &["revoada-scheduler", "revoada-core"]),
     (
         "revoada-agent",
-        &["revoada-scheduler", "revoada-supervise", "revoada-net", "revoada-core"],
+        &[
+            "revoada-scheduler",
+            "revoada-supervise",
+            "revoada-volumes",
+            "revoada-net",
+            "revoada-core",
+        ],
     ),
     (
         "revoada-nomad",
@@ -162,6 +169,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "revoada-scheduler",
             "revoada-host",
             "revoada-web",
+            "revoada-volumes",
             "revoada-content",
             "revoada-agent",
             "revoada-jobspec",

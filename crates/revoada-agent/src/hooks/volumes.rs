@@ -103,7 +103,7 @@ impl VolumeProvider for VolumeHook {
             progress(format!("Waiting for the volume {}: {obstacle}", record.key.name));
             drop(tokio::time::timeout(WAIT_INTERVAL, assignment.changed()).await);
         };
-        self.0.create(&engine_name).await?;
+        self.0.create(&engine_name, &[]).await?;
         self.0.note_mount(MountedVolume {
             allocation: of.id,
             source,

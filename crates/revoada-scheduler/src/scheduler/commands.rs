@@ -115,6 +115,7 @@ impl WorkState {
             WorkCommand::PutNamespace(namespace) => self.put_namespace(namespace)?,
             WorkCommand::DeleteNamespace(name) => self.delete_namespace(&name)?,
             WorkCommand::Volume(command) => self.run_volume_command(command)?,
+            WorkCommand::Transfer(command) => self.run_transfer_command(command)?,
             WorkCommand::CollectGarbage => self.collect_all_garbage(),
         }
         Ok(WorkOutcome::default())

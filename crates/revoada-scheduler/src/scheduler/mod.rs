@@ -25,6 +25,7 @@ mod reschedule;
 mod sanitize;
 mod submissions;
 mod system_jobs;
+mod transfers;
 mod updates;
 mod variables;
 mod version_ranges;

@@ -29,6 +29,9 @@ pub(super) struct GroupVolumes {
 /// Returns the reason why no work may start with a volume, even on its node, with the remedy.
 fn obstacle_of(state: &WorkState, volume: &VolumeRecord) -> Option<String> {
     let VolumeKey { namespace, name, node } = &volume.key;
+    if let Some(sentence) = state.wait_for_transfer(volume) {
+        return Some(sentence);
+    }
     (volume.missing && state.get::<WorkNode>(node).is_some()).then(|| {
         format!(
             "waits for its volume {name}, which was in {} on {} as {}, and is not in that node's engine now; if another \

@@ -211,11 +211,6 @@ impl WorkState {
         }
     }
 
-    /// Returns true for a volume of a node's engine that must not get a record, although it has the usual name.
-    const fn is_unrecorded_on_purpose(&self, _node: WorkId, _engine_name: &str) -> bool {
-        false
-    }
-
     /// Records the volumes that a node has made and that have no record: those of an earlier version, and those that are
     /// newer than a restored snapshot.
     fn record_found(&mut self, node: &WorkNode, report: &VolumeReport, room: usize) {
@@ -231,7 +226,7 @@ impl WorkState {
             }
         }
         let before = self.clone();
-        unknown.retain(|engine_name| !self.is_unrecorded_on_purpose(node.id, engine_name));
+        unknown.retain(|engine_name| !self.was_replaced_by_transfer(node.id, engine_name));
         let parts = unknown
             .into_iter()
             .filter_map(|whole| Some((whole, whole[prefix.len()..].split_once('.')?)));

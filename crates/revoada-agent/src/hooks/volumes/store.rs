@@ -107,13 +107,16 @@ impl NodeVolumes {
     }
 
     /// Creates a volume in the engine, unless the last listing has it.
-    pub async fn create(&self, engine_name: &str) -> Result<(), TaskSetupError> {
+    pub async fn create(&self, engine_name: &str, flags: &[&str]) -> Result<(), TaskSetupError> {
         let engine = self.containers.engine().await?;
         record_use(&self.settings, &engine).await?;
         let mut listed = self.listed.lock().await;
         if !listed.contains(engine_name) {
             match engine
-                .call(&engine.command(&["volume", "create", engine_name]), CHANGE_TIME)
+                .call(
+                    &engine.command(&[&["volume", "create"], flags, &[engine_name]].concat()),
+                    CHANGE_TIME,
+                )
                 .await
             {
                 Err(error) if !error.mentions(&["already exists"]) => return Err(error.during("create a volume")),

@@ -7,6 +7,7 @@ mod pinned;
 mod properties;
 mod speed;
 mod transcripts;
+mod transfers;
 mod volumes;
 
 use std::collections::BTreeMap;

@@ -7,6 +7,7 @@ mod nomad;
 pub mod rig;
 mod stale;
 mod switching;
+mod transfers;
 pub mod untrusted;
 mod volumes;
 

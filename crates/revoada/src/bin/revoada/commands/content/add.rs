@@ -57,7 +57,7 @@ pub(crate) async fn add_file(
 }
 
 /// Opens the input, and returns its size if it is a regular file.
-fn open(path: &Path) -> io::Result<(Box<dyn Read + Send>, Option<u64>)> {
+pub(crate) fn open(path: &Path) -> io::Result<(Box<dyn Read + Send>, Option<u64>)> {
     if path == Path::new("-") {
         if io::stdin().is_terminal() {
             note("reading the file from the terminal; Ctrl-D ends it");
@@ -76,7 +76,7 @@ type InputChunks = mpsc::Receiver<io::Result<Bytes>>;
 type InputHash = oneshot::Receiver<io::Result<blake3::Hash>>;
 
 /// Reads and hashes the input. The hash, or the error, is sent before the chunks end.
-fn read_in_thread(mut input: Box<dyn Read + Send>, bar: ProgressBar) -> (InputChunks, InputHash) {
+pub(crate) fn read_in_thread(mut input: Box<dyn Read + Send>, bar: ProgressBar) -> (InputChunks, InputHash) {
     let (send, chunks) = mpsc::channel(WAITING_CHUNKS_MAX);
     let (report, outcome) = oneshot::channel();
     std::thread::spawn(move || {

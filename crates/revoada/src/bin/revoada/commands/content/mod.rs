@@ -3,7 +3,7 @@
 //! The command hashes every byte that it sends or receives, so it trusts neither a node nor the way to it. Rejected: showing
 //! the address that the node reports, which says nothing about the bytes that were meant.
 
-mod add;
+pub(super) mod add;
 mod get;
 mod list;
 
@@ -164,7 +164,7 @@ fn described(file: &SharedFile) -> String {
 }
 
 /// Makes a bar on stderr, which is erased when it is dropped; without a terminal there is none.
-fn progress_bar(action: &'static str, size_bytes: Option<u64>) -> ProgressBar {
+pub(super) fn progress_bar(action: &'static str, size_bytes: Option<u64>) -> ProgressBar {
     let (bar, template) = match size_bytes {
         Some(size) => (
             ProgressBar::new(size),

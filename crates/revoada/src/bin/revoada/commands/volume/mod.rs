@@ -2,8 +2,11 @@
 
 mod adopt;
 mod delete;
+mod export;
+mod import;
 pub mod left_behind;
 mod list;
+mod transfer;
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
@@ -13,7 +16,7 @@ use revoada_scheduler::{DEFAULT_NAMESPACE, VolumeSummary};
 
 use super::job::api;
 use crate::connect::CommandContext;
-use crate::failure::{CliError, CommandOutcome};
+use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::output::OutputFormat;
 
 /// Lists and manages the volumes of jobs
@@ -22,6 +25,9 @@ use crate::output::OutputFormat;
 Examples:
   revoada volume list -A
   revoada volume inspect shop_db
+  revoada volume export shop_db --to db.tar
+  revoada volume import shop_db --from db.tar
+  revoada volume move shop_db --to node-2
   revoada volume delete shop_db --node node-2
   revoada volume adopt shop_db --to node-3     after node-3 has joined again
 
@@ -38,6 +44,14 @@ pub enum VolumeSubcommand {
     List(list::ListArguments),
     /// Shows everything about a volume
     Inspect(NamedVolume),
+    /// Writes the files of a volume as a tar archive
+    Export(export::ExportArguments),
+    /// Creates a volume from a tar archive, or replaces its files
+    Import(import::ImportArguments),
+    /// Moves a volume to another node, with the services that use it
+    Move(transfer::MoveArguments),
+    /// Ends the move or import of a volume, and keeps it as it was
+    Cancel(NamedVolume),
     /// Deletes a volume that no job uses, with its files
     Delete(delete::DeleteArguments),
     /// Uses data that a node's engine already has as a volume
@@ -116,6 +130,12 @@ pub async fn run(context: &CommandContext, arguments: VolumeArguments) -> Comman
     match arguments.what {
         VolumeSubcommand::List(arguments) => list::list(context, &arguments).await,
         VolumeSubcommand::Inspect(volume) => list::inspect(context, &volume).await,
+        VolumeSubcommand::Export(arguments) => export::run(context, &arguments).await.map(|()| CommandExit::Done),
+        VolumeSubcommand::Import(arguments) => import::run(context, &arguments).await.map(|()| CommandExit::Done),
+        VolumeSubcommand::Move(arguments) => transfer::relocate(context, &arguments)
+            .await
+            .map(|()| CommandExit::Done),
+        VolumeSubcommand::Cancel(volume) => transfer::cancel(context, &volume).await.map(|()| CommandExit::Done),
         VolumeSubcommand::Delete(arguments) => delete::run(context, &arguments).await,
         VolumeSubcommand::Adopt(arguments) => adopt::run(context, &arguments).await,
     }

@@ -1,0 +1,26 @@
+//! The files of a volume as a tar archive: packing, unpacking, and a digest that shows whether two copies are equal.
+//!
+//! A container controls what is in its volume, a user controls an archive, and the node is root. So the kernel resolves only one
+//! name at a time, in a folder that is held open, and never follows a link. The format is POSIX's pax, with GNU tar's records
+//! for sparse files and extended attributes. The crate `tar` supplies only the header blocks: its reader does not know those
+//! sparse files, and has no limit for a header. Everything here blocks.
+
+#![warn(clippy::unwrap_used)]
+
+mod digest;
+mod entry;
+mod error;
+mod frames;
+mod pack;
+mod reader;
+#[cfg(test)]
+mod tests;
+mod transfer;
+mod unpack;
+mod writer;
+
+pub use entry::ArchiveSummary;
+pub use error::{ArchiveError, ArchiveFailure};
+pub use frames::FrameReader;
+pub use pack::FileChanges;
+pub use transfer::{import, receive, send};
