@@ -544,7 +544,7 @@ async fn all_containers_are_found_by_the_label_of_their_agent() {
     machine.prepare(&machine.task(json!({}), 0)).await.unwrap();
     remove_all(machine.home.path()).unwrap();
     let label = identity::agent_label(machine.home.path());
-    assert!(machine.calls("create")[0].contains(&label) && machine.calls("ps")[0].ends_with(&label));
+    assert!(machine.calls("create")[0].contains(&label) && machine.calls("ps --all")[0].ends_with(&label));
     let record = std::fs::metadata(machine.home.path().join("engine.json")).unwrap();
     assert_eq!(record.permissions().mode() & 0o077, 0);
 }
