@@ -69,8 +69,7 @@ impl EtcdFace {
     }
 }
 
-/// These functions are not generic, so tonic's code behind them is compiled in this crate, and not in the caller's,
-/// which is less optimized.
+/// These functions are not generic, so tonic's code behind them is compiled once, and not for each type of body.
 impl EtcdApiService {
     #[inline(never)]
     fn call_kv(&mut self, request: Request<Body>) -> DirectCall {
