@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::data_claims::{DataPin, GroupData, has_started, volumes_of};
+use super::host_paths::HostPathTies;
 use super::job_pass::JobPass;
 use super::memory::ResourceAmount;
 use super::ranking::{NodeChoice, NodeQuery, NodeRanking};
@@ -65,6 +66,7 @@ pub(super) struct GroupPlacer {
     /// The group's data on nodes.
     pub data: GroupData,
     volumes: GroupVolumes,
+    ties: HostPathTies,
 }
 
 /// A group during a pass.
@@ -202,7 +204,13 @@ impl JobPass<'_> {
             let ranking = NodeRanking::new(self.state, version.clone(), position.unwrap_or(0));
             let data = GroupData::new(self.state, &version.job, ranking.group());
             let volumes = GroupVolumes::new(self.state, &version.job, ranking.group());
-            GroupPlacer { ranking, data, volumes }
+            let ties = HostPathTies::new(&version.job, ranking.group());
+            GroupPlacer {
+                ranking,
+                data,
+                volumes,
+                ties,
+            }
         })
     }
 
@@ -321,9 +329,15 @@ impl JobPass<'_> {
         previous: Option<&Allocation>,
     ) -> Result<NodeChoice, PlacementResult> {
         self.placer(pass, &order.version);
-        let (name, Some(GroupPlacer { ranking, data, volumes })) = (&pass.group.name, &mut pass.placer) else {
+        let (name, Some(placer)) = (&pass.group.name, &mut pass.placer) else {
             return Err(PlacementResult::Queued);
         };
+        let GroupPlacer {
+            ranking,
+            data,
+            volumes,
+            ties,
+        } = placer;
         let pin = if let Some(node) = order.node {
             let (job, group) = (self.key.clone(), name.clone());
             volumes.pin_on_node(self.state, DataClaimKey { job, group, index: 0 }, node)
@@ -331,6 +345,8 @@ impl JobPass<'_> {
             let claimed = data.pin(self.state, ranking.group(), order.index);
             volumes.pin(self.state, data, ranking.group(), order.index, claimed)
         };
+        let is_free = order.node.is_none() && pin.is_none();
+        let companion = is_free.then(|| ties.companion(self.state, order.index)).flatten();
         let failed = previous.filter(|old| order.is_attempt || old.state.status == ClientStatus::Lost || old.migrate);
         let earlier = failed
             .iter()
@@ -338,7 +354,7 @@ impl JobPass<'_> {
             .map(|event| event.previous_node);
         let mut query = NodeQuery {
             index: order.index,
-            only: order.node,
+            only: order.node.or(companion.as_ref().map(|companion| companion.node)),
             pin: pin.as_ref(),
             preferred: pin
                 .as_ref()
@@ -366,6 +382,10 @@ impl JobPass<'_> {
             }
         }
         self.record_failure(name, ranking, &query);
+        if let Some(companion) = companion {
+            self.waiting.entry(name.clone()).or_insert(companion.sentence);
+            return Err(PlacementResult::Pinned);
+        }
         Err(if pin.as_ref().and_then(DataPin::only_node).is_some() {
             PlacementResult::Pinned
         } else {

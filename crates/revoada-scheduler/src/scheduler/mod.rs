@@ -13,6 +13,7 @@ mod deployments;
 mod drains;
 mod evaluations;
 mod garbage;
+mod host_paths;
 mod instances;
 mod job_pass;
 mod memory;

@@ -2,6 +2,7 @@
 
 mod data;
 mod exclusive;
+mod host_paths;
 mod operators;
 mod pinned;
 mod properties;
