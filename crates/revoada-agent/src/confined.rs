@@ -102,6 +102,19 @@ impl ConfinedFolder {
         })
     }
 
+    /// Opens a folder directly inside. A link is an error, wherever it leads.
+    pub fn enter(&self, name: &OsStr) -> io::Result<Self> {
+        if name == ".." || name.as_bytes().contains(&b'/') {
+            return Err(escape());
+        }
+        enter(self.0.as_fd(), name, false).map(Self)
+    }
+
+    /// Returns the open folder.
+    pub const fn descriptor(&self) -> &OwnedFd {
+        &self.0
+    }
+
     fn walk(&self, path: &Path, for_writing: bool) -> io::Result<ConfinedEntry> {
         let mut ahead: Vec<OsString> = names_of(path).collect();
         let (mut folders, mut walked, mut links) = (Vec::<OwnedFd>::new(), PathBuf::new(), 0);

@@ -19,6 +19,8 @@ mod sources;
 #[cfg(test)]
 mod tests;
 mod usage;
+mod volume_files;
+mod volume_folders;
 
 use std::collections::BTreeMap;
 use std::io::{self, Write as _};
@@ -224,6 +226,7 @@ impl ContainerDrivers {
                 volumes.insert(volume, engine_name);
             }
         }
+        Box::pin(volume_folders::prepare(&engine, task, &volumes, &mut flags, progress)).await?;
         let (own_engine, own_task, image_id) = (Arc::clone(&engine), task.clone(), image.id);
         let command = blocking(move || {
             mounts::add_flags(&own_task, hosts, &volumes, &mut flags).map_err(invalid)?;

@@ -117,6 +117,24 @@ pub struct JobTask {
     /// The files that are rendered for it.
     #[serde(deserialize_with = "nullable")]
     pub templates: Vec<JobTemplate>,
+    /// The options of its driver, which have no fixed form.
+    config: Value,
+}
+
+impl JobTask {
+    /// Returns the names of the volumes in its `mount` blocks.
+    pub fn volumes(&self) -> impl Iterator<Item = &str> {
+        let mounts = self.config["mount"].as_array().into_iter().flatten();
+        let volumes = mounts.filter(|mount| mount["type"] == "volume");
+        volumes.filter_map(|mount| mount["source"].as_str())
+    }
+}
+
+/// An item of `GET /v1/revoada/volumes`.
+#[derive(Debug, Clone, Default, Deserialize)]
+pub struct VolumeStub {
+    /// The name under which jobs mount it.
+    pub name: String,
 }
 
 /// A template of a task.

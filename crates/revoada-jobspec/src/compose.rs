@@ -8,6 +8,7 @@
 mod container;
 mod fields;
 mod files;
+mod folders;
 mod limits;
 mod mounts;
 mod ports;
@@ -19,7 +20,7 @@ mod variables;
 mod yaml;
 
 use crate::interpolation::{DOLLAR_KEY, literal};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use revoada_scheduler::StringMap;
 use serde_json::Value;
@@ -45,6 +46,17 @@ pub struct ComposeInput<'a> {
     pub profiles: &'a [String],
     /// The file with variables, instead of `.env`.
     pub env_file: Option<&'a str>,
+    /// The cluster that will run it.
+    pub cluster: &'a ComposeCluster,
+}
+
+/// The facts about a cluster on which the mounts of a Compose file depend.
+#[derive(Debug, Clone, Default)]
+pub struct ComposeCluster {
+    /// The names of the volumes in the job's namespace.
+    pub volumes: BTreeSet<String>,
+    /// All nodes understand the volume options `subpath` and `files`. Before feature level 7, some may ignore them.
+    pub fills_volumes: bool,
 }
 
 /// The job of a Compose file. It has no source: the file may hold more than the job, such as comments and other profiles.

@@ -25,6 +25,9 @@ pub struct NodeAssignment {
     pub volumes: Vec<Arc<VolumeRecord>>,
 }
 
+/// The beginning of the task event that names the files of a job which were not written into a volume.
+pub const KEPT_FILES_EVENT: &str = "Kept files that were changed in the volume";
+
 /// The key in a group's metadata with its further names, separated by commas.
 pub const META_ALIASES: &str = "revoada.aliases";
 /// The key in a group's metadata with the groups that it waits for before its first start, as `NAME:CONDITION` separated by

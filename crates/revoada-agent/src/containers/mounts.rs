@@ -17,6 +17,7 @@ use rustix::mount::UnmountFlags;
 
 use super::arguments::{EngineFlags, submitted};
 use super::options::ContainerOptions;
+use super::volume_files::VolumeContent;
 use crate::driver::WantedVolume;
 use crate::task::TaskContext;
 
@@ -52,6 +53,7 @@ struct ContainerMount {
     creates: bool,
     /// Further options, in the engine's words.
     options: Vec<String>,
+    content: VolumeContent,
 }
 
 impl ContainerMount {
@@ -62,6 +64,7 @@ impl ContainerMount {
             read_only,
             creates: false,
             options: Vec::new(),
+            content: VolumeContent::default(),
         }
     }
 
@@ -142,6 +145,7 @@ impl ContainerMount {
                 }
             }
             MountSource::Volume(_) => {
+                self.content = VolumeContent::parse(options)?;
                 self.options
                     .extend(options.flag("no_copy")?.then(|| "nocopy".to_owned()));
                 if let Some(driver) = options.block("driver_config")?
@@ -327,6 +331,38 @@ pub(super) fn named_volumes(task: &TaskContext) -> Result<Vec<String>, String> {
     Ok(all_mounts(task)?.into_iter().filter_map(name).collect())
 }
 
+/// A mount of a named volume with a `subpath` or with `files`.
+pub(super) struct PreparedVolume {
+    pub name: String,
+    pub target: String,
+    pub read_only: bool,
+    pub content: VolumeContent,
+}
+
+/// Returns the mounts of a task whose volumes the agent has to prepare. [`add_flags`] leaves out those with a `subpath`.
+pub(super) fn prepared_volumes(task: &TaskContext) -> Result<Vec<PreparedVolume>, String> {
+    let prepared = |mount: ContainerMount| match mount.source {
+        MountSource::Volume(Some(name)) => Ok(PreparedVolume {
+            name,
+            target: mount.target,
+            read_only: mount.read_only,
+            content: mount.content,
+        }),
+        _ => Err(format!(
+            "the volume at {:?} needs a source to have a subpath or files",
+            mount.target
+        )),
+    };
+    let mounts = all_mounts(task)?.into_iter();
+    mounts.filter(|mount| !mount.content.is_empty()).map(prepared).collect()
+}
+
+/// Mounts an open folder among the agent's files about a task until that has started, and returns its path there. It blocks.
+pub(super) fn pin_folder(task: &TaskContext, folder: &OwnedFd, pin_name: &str) -> io::Result<PathBuf> {
+    let place = super::task_files(task).join(PIN_FOLDER).join(pin_name);
+    pin(folder, FileType::Directory, &place).map(|()| place)
+}
+
 /// Adds the flags of a task's mounts, and creates missing sources. `hosts` is its hosts file, if the agent writes that, and
 /// `volumes` has the engine's names of its volumes. It blocks.
 pub(super) fn add_flags(
@@ -348,6 +384,7 @@ pub(super) fn add_flags(
     }
     for (index, mut mount) in mounts.into_iter().enumerate() {
         let source = match &mount.source {
+            MountSource::Volume(_) if mount.content.has_subpath() => continue,
             MountSource::Machine(path) => {
                 let mut found = std::fs::metadata(path).map(drop);
                 if mount.creates && found.is_err() {

@@ -217,7 +217,9 @@ fn is_harmless_mount(mount: &Map<String, Value>) -> bool {
         && mount.iter().all(|(key, value)| match key.as_str() {
             "type" | "source" | "target" | "readonly" => true,
             "tmpfs_options" => has_only(value, &|key, _| matches!(key, "size" | "mode")),
-            "volume_options" => has_only(value, &|key, _| matches!(key, "no_copy" | "labels")),
+            "volume_options" => has_only(value, &|key, _| {
+                matches!(key, "no_copy" | "labels" | "subpath" | "files")
+            }),
             "bind_options" => has_only(value, &|key, value| {
                 key == "propagation" && (value == "private" || value == "rprivate")
             }),

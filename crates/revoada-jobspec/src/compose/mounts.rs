@@ -1,17 +1,21 @@
 //! The volumes, bind mounts, configs and secrets of services.
 //!
 //! An absolute path is one of the node, and needs host access. A relative path is one of the caller's machine, so its files
-//! travel in the job as templates without actions. Rejected: making it absolute, as Docker Compose does, which mounts an empty
-//! folder on every other machine.
+//! travel in the job: as templates without actions for a private copy, or as the first content of a volume. Making it
+//! absolute, as Docker Compose does, would mount an empty folder on every other machine.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
 use revoada_scheduler::StringMap;
 use revoada_scheduler::limits::VARIABLE_BYTES_MAX;
 use serde_json::{Value, json};
 
 use super::fields::{ComposeField, ComposeSection};
 use super::files::{ComposeEntry, read_file};
+use super::folders::{FolderVolume, RelativeFolders, volume_of_path};
 use super::limits::{DEPTH_MAX, SHIPPED_BYTES_MAX, SHIPPED_FILES_MAX};
 use super::{ComposeInput, literal};
 
@@ -27,6 +31,7 @@ pub struct ProjectStorage<'a> {
     variables: &'a StringMap,
     /// The name of each declared volume.
     volumes: BTreeMap<&'a str, String>,
+    folders: RelativeFolders<'a>,
     configs: ComposeField<'a>,
     secrets: ComposeField<'a>,
     shipped_bytes: usize,
@@ -44,6 +49,7 @@ impl<'a> ProjectStorage<'a> {
             volumes: volumes
                 .map(|(key, field)| (key, volume_name(project, key, &field.section())))
                 .collect(),
+            folders: RelativeFolders::new(project, input.cluster),
             configs: top.get("configs"),
             secrets: top.get("secrets"),
             shipped_bytes: 0,
@@ -51,13 +57,89 @@ impl<'a> ProjectStorage<'a> {
         }
     }
 
-    /// Returns the name of a volume that stands for a path. Different paths have different names.
-    fn volume_of_path(&self, owner: &str, path: &str) -> String {
-        let parts: Vec<&str> = path.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
-        let digest = blake3::hash(format!("{owner}:{}", parts.join("/")).as_bytes()).to_hex();
-        let last = parts.last().copied().unwrap_or_default();
-        let last: String = last.chars().filter(char::is_ascii_alphanumeric).take(24).collect();
-        format!("{}_{last}_{}", self.project, &digest[..8])
+    /// Reads the `volumes` of a service. All services are read before any is translated, because their folders may overlap.
+    pub fn read_volumes(&mut self, service: &ComposeSection<'a>) -> Vec<ListedMount<'a>> {
+        let read = |item: ComposeField<'a>| {
+            let entry = if item.value.is_object() {
+                MountEntry::long(&item)
+            } else {
+                MountEntry::short(&item)
+            };
+            entry.map(|entry| ListedMount { item, entry })
+        };
+        let mut mounts: Vec<_> = service.get("volumes").items().into_iter().filter_map(read).collect();
+        let mut targets = BTreeSet::new();
+        mounts.reverse();
+        mounts.retain(|ListedMount { item, entry }| {
+            let is_last = targets.insert(Path::new(entry.target));
+            if !is_last {
+                item.warn(format!(
+                    "has no effect: a later entry has the target {} too",
+                    entry.target
+                ));
+            }
+            is_last
+        });
+        mounts.reverse();
+        for ListedMount { entry, .. } in mounts.iter().filter(|mount| mount.entry.is_relative()) {
+            if !matches!(self.input.files.read(entry.source, true), Ok(ComposeEntry::File { .. })) {
+                self.folders.add(entry.source, !entry.read_only);
+            }
+        }
+        mounts
+    }
+
+    /// Passes each file and each empty folder at or below `source` to `take`, with its path here and its path below `source`.
+    /// `take` returns the bytes that it has added to the job.
+    fn ship(
+        &mut self,
+        source: &str,
+        below: &str,
+        found: ComposeEntry,
+        take: &mut dyn FnMut(&str, &str, ComposeEntry) -> usize,
+    ) -> Result<(), String> {
+        match found {
+            ComposeEntry::Missing => Ok(()),
+            ComposeEntry::Folder(_) if below.matches('/').count() >= DEPTH_MAX => {
+                Err(format!("{source} is more than {DEPTH_MAX} folders deep"))
+            }
+            ComposeEntry::Folder(names) if !names.is_empty() => {
+                self.spend(0)?;
+                for name in names {
+                    let source = format!("{}/{name}", source.trim_end_matches('/'));
+                    let found = self.input.files.read(&source, false);
+                    let found = found.map_err(|error| format!("cannot put {source} into the job: {error}"))?;
+                    self.ship(&source, &format!("{below}/{name}"), found, take)?;
+                }
+                Ok(())
+            }
+            // A file that is left out does not count.
+            found => match (matches!(found, ComposeEntry::Folder(_)), take(source, below, found)) {
+                (false, 0) => Ok(()),
+                (_, bytes) => self.spend(bytes),
+            },
+        }
+    }
+
+    /// Returns the volume option `files` with the content of a folder. After an error, nothing counts against the limits.
+    fn files_of(&mut self, source: &str, found: ComposeEntry) -> Result<Vec<Value>, String> {
+        let (mut files, spent) = (Vec::new(), (self.shipped_bytes, self.shipped_files));
+        let shipped = self.ship(source, "", found, &mut |_, below, found| {
+            let path = literal(below.trim_start_matches('/'));
+            let file = match found {
+                ComposeEntry::File { bytes, executable } => {
+                    json!({"path": path, "base64": BASE64.encode(bytes), "executable": executable})
+                }
+                _ => json!({"path": path, "folder": true}),
+            };
+            let bytes = file.to_string().len();
+            files.push(file);
+            bytes
+        });
+        if shipped.is_err() {
+            (self.shipped_bytes, self.shipped_files) = spent;
+        }
+        shipped.map(|()| files)
     }
 
     fn spend(&mut self, bytes: usize) -> Result<(), String> {
@@ -127,6 +209,12 @@ fn volume_name(project: &str, key: &str, volume: &ComposeSection<'_>) -> String 
     }
 }
 
+/// An entry of `volumes`, with its place in the file.
+pub struct ListedMount<'a> {
+    item: ComposeField<'a>,
+    entry: MountEntry<'a>,
+}
+
 /// An entry of `volumes`.
 #[derive(Default)]
 struct MountEntry<'a> {
@@ -139,11 +227,17 @@ struct MountEntry<'a> {
     /// Options of a bind mount on the node, such as `z` and `rshared`.
     options: Vec<&'a str>,
     no_copy: bool,
+    /// `create_host_path` is false.
+    must_exist: bool,
     tmpfs_bytes: Option<u64>,
     tmpfs_mode: Option<u32>,
 }
 
 impl<'a> MountEntry<'a> {
+    fn is_relative(&self) -> bool {
+        self.kind == "bind" && !self.source.is_empty() && !self.source.starts_with(['/', '~'])
+    }
+
     /// Reads `[SOURCE:]TARGET[:OPTIONS]`.
     fn short(item: &ComposeField<'a>) -> Option<Self> {
         let (source, target, options) = match item.required()?.splitn(3, ':').collect::<Vec<_>>()[..] {
@@ -186,7 +280,6 @@ impl<'a> MountEntry<'a> {
         let section = item.section();
         let [bind, volume, tmpfs] = ["bind", "volume", "tmpfs"].map(|key| section.get(key).section());
         section.get("consistency");
-        bind.get("create_host_path").flag();
         bind.ignore("recursive", "");
         volume.refuse("subpath", "");
         volume.ignore("labels", "");
@@ -201,6 +294,7 @@ impl<'a> MountEntry<'a> {
                 .filter_map(|key| bind.get(key).text())
                 .collect(),
             no_copy: volume.get("nocopy").flag() == Some(true),
+            must_exist: bind.get("create_host_path").flag() == Some(false),
             tmpfs_bytes: tmpfs.get("size").size_bytes(),
             tmpfs_mode: mode(&tmpfs.get("mode")),
         };
@@ -232,19 +326,14 @@ impl ServiceMounts {
     pub fn read(
         storage: &mut ProjectStorage<'_>,
         service: &ComposeSection<'_>,
+        volumes: &[ListedMount<'_>],
         name: &str,
         secrets_path: &str,
     ) -> Self {
         let mut all = Self::default();
-        for item in service.get("volumes").items() {
-            let entry = if item.value.is_object() {
-                MountEntry::long(&item)
-            } else {
-                MountEntry::short(&item)
-            };
-            if let Some(Err(why)) = entry.map(|entry| all.add_mount(storage, name, &item, &entry)) {
-                item.refuse(why);
-            }
+        for ListedMount { item, entry } in volumes {
+            all.add_mount(storage, name, item, entry)
+                .unwrap_or_else(|why| item.refuse(why));
         }
         for (key, variable) in [("configs", None), ("secrets", Some(secrets_path))] {
             for item in service.get(key).items() {
@@ -256,7 +345,14 @@ impl ServiceMounts {
     }
 
     /// Adds them to a task, and returns the values of its secrets, if it has any.
-    pub fn add_to(self, task: &mut Value) -> Option<StringMap> {
+    pub fn add_to(mut self, task: &mut Value) -> Option<StringMap> {
+        // A config or a secret wins over earlier mounts of its target.
+        let mut targets = BTreeSet::new();
+        let mut is_last = |target: Option<&str>| targets.insert(PathBuf::from(target.unwrap_or_default()));
+        self.mounts.reverse();
+        self.mounts.retain(|mount| is_last(mount["target"].as_str()));
+        self.mounts.reverse();
+        self.binds.retain(|bind| is_last(bind.split(':').nth(1)));
         if !self.mounts.is_empty() {
             task["Config"]["mount"] = self.mounts.into();
         }
@@ -294,7 +390,7 @@ impl ServiceMounts {
             "volume" => {
                 let name = match source {
                     // Each replica has its own, and keeps it over updates.
-                    "" => storage.volume_of_path(service, target) + "_${NOMAD_ALLOC_INDEX}",
+                    "" => volume_of_path(storage.project, service, target) + "_${NOMAD_ALLOC_INDEX}",
                     _ => literal(
                         storage
                             .volumes
@@ -310,8 +406,9 @@ impl ServiceMounts {
                 self.mounts.push(mount);
             }
             "bind" if source.is_empty() => return Err("a bind mount needs a source".to_owned()),
-            "bind" if source.starts_with(['/', '~']) => self.binds.push(node_bind(storage, entry)?),
-            "bind" => self.add_relative(storage, item, entry)?,
+            "bind" if entry.is_relative() => self.add_relative(storage, item, entry)?,
+            "bind" if entry.must_exist => self.mounts.push(existing_node_bind(storage, item, entry)?),
+            "bind" => self.binds.push(node_bind(storage, entry)?),
             other => return Err(format!("the type {other:?} is not supported")),
         }
         Ok(())
@@ -336,13 +433,17 @@ impl ServiceMounts {
             ComposeEntry::Folder(names) => names.iter().all(|name| PLACEHOLDERS.contains(&name.as_str())),
             ComposeEntry::File { .. } => false,
         };
-        if is_empty {
-            let name = storage.volume_of_path("", source);
-            item.warn(format!(
-                "{source} is missing or empty, so it becomes the named volume {name} on the node"
-            ));
-            self.mount("volume", &name, target, read_only);
-            return Ok(());
+        if !matches!(found, ComposeEntry::File { .. }) {
+            let volume = storage.folders.volume_of(source, is_empty);
+            if entry.must_exist && found == ComposeEntry::Missing && !volume.as_ref().is_some_and(|one| one.exists) {
+                return Err(format!("{source} does not exist, and create_host_path is false"));
+            }
+            if let Some(warning) = storage.folders.separation(source, volume.as_ref()) {
+                item.warn(warning);
+            }
+            if let Some(volume) = volume {
+                return self.add_folder_volume(storage, item, entry, &volume, (!is_empty).then_some(found));
+            }
         }
         if !read_only {
             item.warn(format!(
@@ -351,7 +452,20 @@ impl ServiceMounts {
             ));
         }
         let (copy, before) = (format!("local/mount-{}", self.mounts.len()), self.templates.len());
-        self.ship(storage, item, source, &copy, found)?;
+        storage.ship(source, "", found, &mut |source, below, found| {
+            let ComposeEntry::File { bytes, executable } = found else {
+                item.warn(format!("the empty folder {source} is not copied"));
+                return 0;
+            };
+            let Ok(text) = String::from_utf8(bytes) else {
+                item.warn(format!("{source} is not copied: {NOT_TEXT}"));
+                return 0;
+            };
+            let template = literal_template(&text, &format!("{copy}{below}"), if executable { 0o755 } else { 0o644 });
+            let bytes = template.to_string().len();
+            self.templates.push(template);
+            bytes
+        })?;
         if self.templates.len() == before {
             return Err(format!(
                 "{source} has no file that can be copied: use a named volume, or an absolute path on the nodes"
@@ -361,42 +475,49 @@ impl ServiceMounts {
         Ok(())
     }
 
-    /// Adds a template for the file at `source`, or for each file below it.
-    fn ship(
+    /// Mounts the volume of a relative folder. `content` is the folder, unless it is missing or empty.
+    fn add_folder_volume(
         &mut self,
         storage: &mut ProjectStorage<'_>,
         item: &ComposeField<'_>,
-        source: &str,
-        copy: &str,
-        found: ComposeEntry,
+        entry: &MountEntry<'_>,
+        volume: &FolderVolume,
+        content: Option<ComposeEntry>,
     ) -> Result<(), String> {
-        match found {
-            ComposeEntry::Missing => {}
-            ComposeEntry::File { bytes, executable } => {
-                let Ok(text) = String::from_utf8(bytes) else {
-                    item.warn(format!("{source} is not copied: {NOT_TEXT}"));
-                    return Ok(());
-                };
-                let template = literal_template(&text, copy, if executable { 0o755 } else { 0o644 });
-                storage.spend(template.to_string().len())?;
-                self.templates.push(template);
-            }
-            ComposeEntry::Folder(_) if copy.matches('/').count() > DEPTH_MAX => {
-                return Err(format!("{source} is more than {DEPTH_MAX} folders deep"));
-            }
-            ComposeEntry::Folder(names) => {
-                storage.spend(0)?;
-                if names.is_empty() {
-                    item.warn(format!("the empty folder {source} is not copied"));
-                }
-                for name in names {
-                    let below = format!("{}/{name}", source.trim_end_matches('/'));
-                    let found = storage.input.files.read(&below, false);
-                    let found = found.map_err(|error| format!("cannot put {below} into the job: {error}"))?;
-                    self.ship(storage, item, &below, &format!("{copy}/{name}"), found)?;
-                }
-            }
+        let (source, name) = (entry.source, &volume.name);
+        let mut options = serde_json::Map::new();
+        let mut place = format!("the named volume {name} on the node");
+        if !volume.subpath.is_empty() {
+            options.insert("subpath".to_owned(), literal(&volume.subpath).into());
+            place = format!("the folder {} of {place}", volume.subpath);
         }
+        item.warn(match content {
+            None => format!("{source} is missing or empty, so it becomes {place}"),
+            Some(_) if !storage.input.cluster.fills_volumes => {
+                format!("{source} stays {place}; its files are not copied there until `revoada upgrade finish` has run")
+            }
+            Some(found) => match storage.files_of(source, found) {
+                Ok(files) => {
+                    options.insert("files".to_owned(), files.into());
+                    if volume.exists {
+                        format!(
+                            "{source} stays {place}; its files replace only those that nobody has changed there, and \
+                             `revoada job status` names the others"
+                        )
+                    } else {
+                        format!("{source} is shared and written, so it becomes {place}, which starts with its files")
+                    }
+                }
+                Err(why) if volume.exists => format!("{source} stays {place}, and none of its files is copied: {why}"),
+                Err(why) => return Err(why),
+            },
+        });
+        let mut mount =
+            json!({"type": "volume", "source": name, "target": literal(entry.target), "readonly": entry.read_only});
+        if !options.is_empty() {
+            mount["volume_options"] = json!([options]);
+        }
+        self.mounts.push(mount);
         Ok(())
     }
 
@@ -475,13 +596,36 @@ fn tmpfs_mount(entry: &MountEntry<'_>) -> Value {
     mount
 }
 
-/// Returns `SOURCE:TARGET[:OPTIONS]` for a path of the node.
+fn node_path(storage: &ProjectStorage<'_>, source: &str) -> Result<String, String> {
+    match (source.strip_prefix('~'), storage.variables.get("HOME")) {
+        (None, _) => Ok(source.to_owned()),
+        (Some(rest), Some(home)) if rest.is_empty() || rest.starts_with('/') => Ok(format!("{home}{rest}")),
+        (Some(_), _) => Err(format!("cannot expand {source}: write an absolute path")),
+    }
+}
+
+/// Returns the `mount` block for a path of the node. A task does not start if that path is missing.
+fn existing_node_bind(
+    storage: &ProjectStorage<'_>,
+    item: &ComposeField<'_>,
+    entry: &MountEntry<'_>,
+) -> Result<Value, String> {
+    let (source, target) = (literal(&node_path(storage, entry.source)?), literal(entry.target));
+    let mut mount = json!({"type": "bind", "source": source, "target": target, "readonly": entry.read_only});
+    for option in &entry.options {
+        match *option {
+            "z" | "Z" => {
+                item.warn("bind.selinux has no effect if create_host_path is false: label the path on the nodes")
+            }
+            propagation => mount["bind_options"] = json!([{"propagation": propagation}]),
+        }
+    }
+    Ok(mount)
+}
+
+/// Returns `SOURCE:TARGET[:OPTIONS]` for a path of the node, which is created if it is missing.
 fn node_bind(storage: &ProjectStorage<'_>, entry: &MountEntry<'_>) -> Result<String, String> {
-    let source = match (entry.source.strip_prefix('~'), storage.variables.get("HOME")) {
-        (None, _) => entry.source.to_owned(),
-        (Some(rest), Some(home)) if rest.is_empty() || rest.starts_with('/') => format!("{home}{rest}"),
-        (Some(_), _) => return Err(format!("cannot expand {}: write an absolute path", entry.source)),
-    };
+    let source = node_path(storage, entry.source)?;
     if source.contains(':') || entry.target.contains(':') {
         return Err("a path with a colon is not supported".to_owned());
     }

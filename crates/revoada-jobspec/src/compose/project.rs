@@ -65,11 +65,15 @@ pub fn translate(input: ComposeInput<'_>, name: &str, variables: &StringMap, fil
     let enabled = enabled_services(input, variables, &services);
     let relations = ServiceRelations::read(&services, &enabled);
     let mut storage = ProjectStorage::new(input, name, variables, &top);
+    let volumes: Vec<_> = enabled
+        .iter()
+        .map(|(_, section)| storage.read_volumes(section))
+        .collect();
     let (mut groups, mut secrets, mut modes) = (Vec::new(), BTreeMap::new(), BTreeSet::new());
-    for (service, section) in &enabled {
+    for ((service, section), volumes) in enabled.iter().zip(&volumes) {
         let group_name = group_name(service);
         let path = secrets_path(name, &group_name);
-        let mounts = ServiceMounts::read(&mut storage, section, service, &path);
+        let mounts = ServiceMounts::read(&mut storage, section, volumes, service, &path);
         let ports = container::published_ports(section);
         let mut task = container::task(input, variables, section, &group_name, &ports);
         if let Some(items) = mounts.add_to(&mut task) {

@@ -1,3 +1,5 @@
+mod mounts;
+
 use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 
@@ -11,6 +13,7 @@ use crate::{JobTarget, admit_job, host_options};
 struct ComposeProject {
     folder: tempfile::TempDir,
     environment: StringMap,
+    cluster: ComposeCluster,
 }
 
 /// A translated and admitted file.
@@ -44,7 +47,15 @@ impl ComposeProject {
             .iter()
             .map(|(key, value)| ((*key).into(), (*value).into()))
             .collect();
-        Self { folder, environment }
+        let cluster = ComposeCluster {
+            fills_volumes: true,
+            ..ComposeCluster::default()
+        };
+        Self {
+            folder,
+            environment,
+            cluster,
+        }
     }
 
     fn translate(&self, text: &str) -> Result<ComposeJob, InvalidJob> {
@@ -56,6 +67,7 @@ impl ComposeProject {
             project_name: None,
             profiles: &[],
             env_file: None,
+            cluster: &self.cluster,
         })
     }
 
@@ -99,6 +111,7 @@ fn a_job_has_no_name_if_the_file_that_may_set_it_is_missing() {
             project_name,
             profiles: &[],
             env_file,
+            cluster: &project.cluster,
         };
         compose_job_name(input).unwrap_or_else(|invalid| invalid.problems.join("\n"))
     };

@@ -181,3 +181,64 @@ async fn services_of_a_compose_file_find_each_other_across_nodes_and_a_deploymen
     })
     .await;
 }
+
+/// `writer` mounts `./data`, and `reader` a folder in it. `guarded` needs a path that its node lacks.
+const OVERLAPPING: &str = "\
+name: files
+services:
+  writer:
+    image: localhost/bb:1
+    user: '1000'
+    command: sh -c 'rm /d/in/theirs; echo theirs > /d/in/theirs; echo has-written; exec sleep 600'
+    volumes: [./data:/d]
+    stop_signal: SIGKILL
+  reader:
+    image: localhost/bb:1
+    command: sh -c 'while sleep 0.5; do echo seen $$(cat /in/ours /in/theirs) $$(touch /in/ours 2>/dev/null || echo ro); done'
+    volumes: ['./data/in:/in:ro']
+    stop_signal: SIGKILL
+  guarded:
+    image: localhost/bb:1
+    command: 'true'
+    volumes: [{type: bind, source: MISSING, target: /nas, bind: {create_host_path: false}}]
+";
+
+#[tokio::test]
+async fn overlapping_folders_are_one_volume_in_which_apply_keeps_changed_files() {
+    if let Some(why) = Hosts::missing().or_else(|| missing(&["podman", "runc", "busybox"], &["podman", "--version"])) {
+        return not_run("jobs::containers", &why);
+    }
+    let hosts = Hosts::new(1);
+    let mut rig = JobsRig::prepare_on_as(&hosts, "solo", declare_steady);
+    with_podman(&mut rig);
+    rig.start().await;
+    let nas = rig.cluster.path().join("nas");
+    rig.file("compose.yaml", &OVERLAPPING.replace("MISSING", nas.to_str().unwrap()));
+    fs::create_dir_all(rig.cluster.path().join("data/in")).unwrap();
+    let shows = async |text: &str| {
+        until(text, 3 * PATIENCE, async || {
+            let status = rig.revoada(0, &["job", "status", "files"]);
+            let words: Vec<&str> = status.split_whitespace().collect();
+            words.join(" ").contains(text).then_some(()).ok_or(status)
+        })
+        .await;
+    };
+    for version in ["1", "2"] {
+        rig.file("data/in/ours", &format!("{version}\n"));
+        rig.file("data/in/theirs", &format!("{version}\n"));
+        rig.revoada(0, &["apply", "-f", "compose.yaml"]);
+        logged(&rig, "job/files", &format!("seen {version} theirs ro"), 1).await;
+    }
+    shows("group reader: Kept files that were changed in the volume files_data_").await;
+    shows("\"in/theirs\"").await;
+    shows("cannot mount the host path").await;
+    assert!(!nas.exists());
+    rig.revoada(0, &["delete", "-f", "compose.yaml"]);
+    rig.runs(0, "files", 0).await;
+
+    // The job is gone, and a folder with files that overlaps no other would be a copy.
+    let alone = "{image: localhost/bb:1, command: 'sh -c \"echo still $$(cat /d/in/theirs)\"', volumes: [./data:/d]}";
+    rig.file("compose.yaml", &format!("name: files\nservices: {{alone: {alone}}}\n"));
+    rig.revoada(0, &["apply", "-f", "compose.yaml"]);
+    assert_eq!(logged(&rig, "job/files", "still", 1).await, ["still theirs"]);
+}

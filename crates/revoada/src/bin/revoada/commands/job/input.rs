@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use revoada_core::resource::{Resource, hcl_blocks};
-use revoada_jobspec::compose::{ComposeFolder, ComposeInput, compose_job_name, translate_compose};
+use revoada_jobspec::compose::{ComposeCluster, ComposeFolder, ComposeInput, compose_job_name, translate_compose};
 use revoada_jobspec::{InvalidJob, JobFileVariables, JobTarget, admit_job, parse_job_file};
 use revoada_scheduler::{META_GROUP_NAMES, StringMap};
 use serde_json::{Value, json};
@@ -129,6 +129,7 @@ impl ComposeDocument {
     fn read<T>(
         &self,
         arguments: &ComposeArguments,
+        cluster: &ComposeCluster,
         read: impl FnOnce(ComposeInput<'_>) -> Result<T, CliError>,
     ) -> Result<T, CliError> {
         let folder = self.folder()?;
@@ -143,6 +144,7 @@ impl ComposeDocument {
             project_name: arguments.project_name.as_deref(),
             profiles: &arguments.profiles,
             env_file: env_file.as_deref(),
+            cluster,
         };
         read(input)
     }
@@ -154,14 +156,21 @@ impl ComposeDocument {
             error.failure.causes = invalid.problems;
             error
         };
-        let name = self.read(arguments, |input| compose_job_name(input).map_err(unnamed))?;
+        let name = self.read(arguments, &ComposeCluster::default(), |input| {
+            compose_job_name(input).map_err(unnamed)
+        })?;
         Ok(NamedJob::new(&name, namespace))
     }
 
     /// Translates it.
-    pub fn prepare(&self, arguments: &ComposeArguments, namespace: Option<&str>) -> Result<PreparedJob, CliError> {
+    pub fn prepare(
+        &self,
+        arguments: &ComposeArguments,
+        namespace: Option<&str>,
+        cluster: &ComposeCluster,
+    ) -> Result<PreparedJob, CliError> {
         let refused = |invalid| cannot_run(&self.described(), invalid);
-        let mut translated = self.read(arguments, |input| translate_compose(input).map_err(refused))?;
+        let mut translated = self.read(arguments, cluster, |input| translate_compose(input).map_err(refused))?;
         let extension = self.path.extension().unwrap_or_default().to_string_lossy();
         let other = self.path.with_extension(format!("override.{extension}"));
         if other.exists() {

@@ -4,6 +4,7 @@
 //! resources. Rejected: jobs as resources of the native API, a second way to the scheduler with its own rules.
 
 pub mod api;
+mod compose_cluster;
 pub mod documents;
 pub mod drain;
 pub mod environment;

@@ -1,6 +1,6 @@
 //! `job status`: the state of a job, and everything that keeps a part of it from running.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use revoada::client::nomad::NomadRequest;
 use revoada::client::nomad_answers::{
@@ -9,7 +9,7 @@ use revoada::client::nomad_answers::{
 };
 use revoada_core::host_port::HostAndPort;
 use revoada_core::timestamp::Timestamp;
-use revoada_scheduler::JobDocument;
+use revoada_scheduler::{JobDocument, KEPT_FILES_EVENT};
 use serde::Serialize;
 use serde_json::Value;
 
@@ -246,6 +246,7 @@ fn render(status: &JobStatus, failed: &FailedPlacements, device: OutputDevice) -
         parts.push(allocations_table(status).render(device));
     }
     parts.extend([placement::explain(&beyond_waiting(failed, status)), waiting.collect()]);
+    parts.push(kept_files(status));
     let mut failing = failing_tasks(status, device);
     if !failing.is_empty() {
         let more = failing.len().saturating_sub(TASKS_SHOWN_MAX);
@@ -255,6 +256,17 @@ fn render(status: &JobStatus, failed: &FailedPlacements, device: OutputDevice) -
     parts.extend(failing);
     parts.retain(|part| !part.is_empty());
     parts.join("\n")
+}
+
+/// Returns a line for each volume in which a task has found files that differ from those of the job.
+fn kept_files(status: &JobStatus) -> String {
+    let mut lines = BTreeSet::new();
+    for one in &status.allocations {
+        let events = one.tasks.iter().flat_map(|task| &task.events);
+        let kept = events.filter(|event| event.message.starts_with(KEPT_FILES_EVENT));
+        lines.extend(kept.map(|event| printable(&format!("group {}: {}", one.group, event.message)) + "\n"));
+    }
+    lines.into_iter().collect()
 }
 
 /// Returns the failures of the groups that have another reason than the one that they wait for.

@@ -6,6 +6,7 @@ use revoada::client::message::AppliedResource;
 use revoada_core::resource::Resource;
 use revoada_jobspec::PodJob;
 
+use super::compose_cluster;
 use super::input::{MERGE, PreparedJob, is_job_file, prepare_job_file};
 use super::runners::{WorkRunners, is_work};
 use crate::commands::apply::ApplyArguments;
@@ -64,7 +65,9 @@ impl AppliedWork {
         // The end is a position too.
         for (position, resource) in resources.into_iter().map(Some).chain([None]).enumerate() {
             while let Some(ComposeInputFile { document, .. }) = projects.next_if(|file| file.position == position) {
-                let job = document.prepare(&arguments.compose, arguments.namespace.as_deref())?;
+                let namespace = arguments.namespace.as_deref();
+                let cluster = compose_cluster::ask(context, &document.named(&arguments.compose, namespace)?).await?;
+                let job = document.prepare(&arguments.compose, namespace, &cluster)?;
                 work.steps.push(ApplyStep::Job(Box::new(job)));
             }
             if let Some(resource) = resource {

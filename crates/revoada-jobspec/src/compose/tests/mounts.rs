@@ -1,0 +1,168 @@
+//! Mounts whose meaning depends on other mounts, or on the cluster.
+
+use super::*;
+
+/// The name that version 0.7.0 gave to the volume of `./data` in this project.
+const DATA: &str = "myshop_data_ce6c0ff4";
+
+/// Returns a file whose services `s0`, `s1`, … have these `volumes`.
+fn services(volumes: &[&str]) -> String {
+    let service = |(at, volumes)| format!("  s{at}: {{image: a, volumes: [{volumes}]}}\n");
+    "services:\n".to_owned() + &volumes.iter().enumerate().map(service).collect::<String>()
+}
+
+impl AdmittedCompose {
+    fn first_mount(&self, service: &str) -> &Value {
+        &self.task(service).config["mount"][0]
+    }
+
+    fn warns_of(&self, words: &str) -> bool {
+        self.translated.warnings.iter().any(|warning| warning.contains(words))
+    }
+}
+
+impl ComposeProject {
+    /// Admits a file, and remembers its volumes as a cluster does.
+    fn apply(&mut self, volumes: &[&str]) -> AdmittedCompose {
+        let admitted = self.admit(&services(volumes));
+        for at in 0..volumes.len() {
+            let mount = admitted.first_mount(&format!("s{at}"));
+            if mount["type"] == "volume" {
+                self.cluster
+                    .volumes
+                    .insert(mount["source"].as_str().unwrap().to_owned());
+            }
+        }
+        admitted
+    }
+}
+
+#[test]
+fn overlapping_folders_with_a_writer_are_one_volume_with_their_files() {
+    let mut project = ComposeProject::new(&[("data/in/${a}", "hi")], &[]);
+    let volumes = [
+        "'./data/:/d:ro'",
+        "'./x/../data/in:/d:ro'",
+        "'./data/out:/d'",
+        "'./data/in/$${a}:/f:ro'",
+    ];
+    fs::create_dir(project.folder.path().join("x")).unwrap();
+    let first = project.apply(&volumes);
+    let file = |path: &str| json!([{"path": literal(path), "base64": "aGk=", "executable": false}]);
+    for (service, options) in [
+        ("s0", json!({"files": file("in/${a}")})),
+        ("s1", json!({"subpath": "in", "files": file("${a}")})),
+        ("s2", json!({"subpath": "out"})),
+    ] {
+        let mount = first.first_mount(service);
+        assert_eq!(
+            (&mount["source"], &mount["volume_options"][0]),
+            (&json!(DATA), &options)
+        );
+    }
+    assert_eq!(first.first_mount("s3")["type"], "bind", "a single file stays a copy");
+    assert_eq!(host_options(&first.job), [""; 0]);
+    assert_eq!(
+        project.apply(&volumes).job,
+        first.job,
+        "applying it again changes nothing"
+    );
+}
+
+#[test]
+fn folders_without_a_writer_or_without_overlap_are_copies() {
+    let project = ComposeProject::new(&[("data/in/a", "a"), ("data2/a", "a")], &[]);
+    let admitted = project.admit(&services(&["'./data:/d:ro'", "'./data/in:/d:ro'", "'./data2:/d'"]));
+    assert_eq!(
+        ["s0", "s1", "s2"].map(|name| admitted.first_mount(name)["type"] == "bind"),
+        [true; 3]
+    );
+}
+
+#[test]
+fn the_projects_folder_does_not_contain_its_neighbours() {
+    let project = ComposeProject::new(&[], &[]);
+    let admitted = project.admit(&services(&["'.:/d'", "'../a-missing-neighbour:/d'"]));
+    assert_ne!(
+        admitted.first_mount("s0")["source"],
+        admitted.first_mount("s1")["source"]
+    );
+}
+
+#[test]
+fn a_volume_stays_one_when_files_appear_in_its_folder() {
+    let mut project = ComposeProject::new(&[("data/README", "hi")], &[]);
+    project.cluster.volumes.insert(DATA.to_owned());
+    let admitted = project.apply(&["'./data:/d'"]);
+    assert_eq!(admitted.first_mount("s0")["source"], DATA);
+    assert_eq!(
+        admitted.first_mount("s0")["volume_options"][0]["files"][0]["path"],
+        "README"
+    );
+
+    fs::write(project.folder.path().join("data/large"), vec![0; 600_000]).unwrap();
+    let admitted = project.apply(&["'./data:/d'"]);
+    assert!(admitted.first_mount("s0")["source"] == DATA && admitted.warns_of("none of its files is copied"));
+    project.cluster.volumes.clear();
+    assert!(
+        project
+            .problems(&services(&["'./data:/d'", "'./data:/d'"]))
+            .contains("at most")
+    );
+}
+
+#[test]
+fn an_inner_folder_stays_in_its_volume_when_the_outer_mount_comes_or_goes() {
+    let mut project = ComposeProject::new(&[], &[]);
+    let together = project.apply(&["'./data/in:/d'", "'./data:/d'"]);
+    assert_eq!(
+        project.apply(&["'./data/in:/d'"]).first_mount("s0"),
+        together.first_mount("s0")
+    );
+
+    project.cluster.volumes.clear();
+    let alone = project.apply(&["'./data/in:/d'"]);
+    let beside = project.apply(&["'./data/in:/d'", "'./data:/d'"]);
+    assert_eq!(beside.first_mount("s0"), alone.first_mount("s0"));
+    assert!(beside.warns_of("./data/in keeps its own volume"));
+}
+
+#[test]
+fn a_cluster_with_older_nodes_gets_no_option_that_they_would_ignore() {
+    let mut project = ComposeProject::new(&[("data/README", "hi"), ("site/a", "a")], &[]);
+    project.cluster.fills_volumes = false;
+    project.cluster.volumes.insert(DATA.to_owned());
+    let admitted = project.apply(&["'./data:/d'", "'./data/in:/d'", "'./site:/d'", "'./site:/d'"]);
+    assert!(!admitted.job.text().contains("volume_options"));
+    assert_eq!(admitted.first_mount("s0")["source"], DATA);
+    assert!(admitted.warns_of("./data/in is not shared") && admitted.warns_of("./site is not shared"));
+}
+
+#[test]
+fn the_last_mount_of_a_target_wins() {
+    let project = ComposeProject::new(&[], &[]);
+    let admitted = project.admit(&services(&["'/srv/a:/d', './data:/d/', '/srv/b:/d'"]));
+    let config = &admitted.task("s0").config;
+    assert_eq!((&config["volumes"], config.get("mount")), (&json!(["/srv/b:/d"]), None));
+    assert!(admitted.warns("services.s0.volumes[0]: has no effect"));
+
+    let file = service("volumes: ['/srv/a:/c'], configs: [c]") + "\nconfigs: {c: {content: a}}";
+    assert_eq!(project.admit(&file).task("a").config.get("volumes"), None);
+}
+
+#[test]
+fn without_create_host_path_a_source_has_to_exist() {
+    let project = ComposeProject::new(&[], &[]);
+    let file = |source: &str| {
+        services(&[&format!(
+            "{{type: bind, source: {source}, target: /d, bind: {{create_host_path: false}}}}"
+        )])
+    };
+    let admitted = project.admit(&file("/nas"));
+    let expected = json!({"type": "bind", "source": "/nas", "target": "/d", "readonly": false});
+    assert_eq!(
+        (admitted.first_mount("s0"), host_options(&admitted.job).len()),
+        (&expected, 1)
+    );
+    assert!(project.problems(&file("./nas")).contains("./nas does not exist"));
+}

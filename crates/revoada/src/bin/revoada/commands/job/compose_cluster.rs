@@ -1,0 +1,42 @@
+//! Asks the cluster what the mounts of a Compose file depend on.
+
+use revoada::client::nomad::NomadRequest;
+use revoada::client::nomad_answers::{JobTask, VolumeStub};
+use revoada_core::FeatureLevel;
+use revoada_core::error::ErrorKind;
+use revoada_jobspec::compose::ComposeCluster;
+
+use super::api::NamedJob;
+use crate::connect::CommandContext;
+use crate::failure::CliError;
+
+/// The level from which every node understands the volume options `subpath` and `files`.
+const FILLS_VOLUMES: FeatureLevel = FeatureLevel::up_to(7);
+
+pub async fn ask(context: &CommandContext, named: &NamedJob) -> Result<ComposeCluster, CliError> {
+    let level = context.find().await?.status.cluster.feature_level;
+    let mut cluster = ComposeCluster {
+        fills_volumes: level >= Some(FILLS_VOLUMES.number()),
+        ..ComposeCluster::default()
+    };
+    if let Some(job) = named.find(context).await? {
+        let tasks = job.task_groups.iter().flat_map(|group| &group.tasks);
+        cluster
+            .volumes
+            .extend(tasks.flat_map(JobTask::volumes).map(str::to_owned));
+    }
+    if cluster.fills_volumes {
+        // Volumes outlive their job. For a user who may not list them, the stored job has to do.
+        let request = NomadRequest::get(&["revoada", "volumes"]);
+        match named.call::<Vec<VolumeStub>>(context, request).await {
+            Ok(listed) => cluster.volumes.extend(listed.into_iter().map(|volume| volume.name)),
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    ErrorKind::Denied | ErrorKind::NotFound | ErrorKind::Unsupported
+                ) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(cluster)
+}
