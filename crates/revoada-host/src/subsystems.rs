@@ -90,8 +90,8 @@ impl NodeSubsystems {
     }
 
     pub fn run(&self, tasks: &mut JoinSet<()>, shutdown: &CancellationToken) {
-        for subsystem in self.0.iter().cloned() {
-            let shutdown = shutdown.clone();
+        for subsystem in self.0.iter() {
+            let (subsystem, shutdown) = (subsystem.clone(), shutdown.clone());
             tasks.spawn(async move { subsystem.run(shutdown).await });
         }
     }

@@ -140,12 +140,14 @@ pub struct SubsystemContext<'a> {
 /// The subsystems of a node, in the order of their start.
 pub type SubsystemList = Arc<[Arc<dyn Subsystem>]>;
 
+type WeakSubsystemList = Weak<[Arc<dyn Subsystem>]>;
+
 /// A member's reference to its subsystems.
 ///
 /// It is filled after the member was created, because subsystems use the member. For the same reason it does not keep them
 /// alive: the host does.
 #[derive(Clone, Default)]
-pub struct AttachedSubsystems(Arc<OnceLock<Weak<[Arc<dyn Subsystem>]>>>);
+pub struct AttachedSubsystems(Arc<OnceLock<WeakSubsystemList>>);
 
 impl AttachedSubsystems {
     /// Fills it. Call this once, before the member's tasks and handlers run.

@@ -179,8 +179,10 @@ fn the_digest_notices_every_difference_but_the_place_of_holes() {
     }
 }
 
-/// Makes an archive of entries with a path, a type and a link's target.
-fn crafted(entries: &[(&str, EntryType, &str)]) -> Vec<u8> {
+/// A path, a type and a link's target.
+type CraftedEntry<'a> = (&'a str, EntryType, &'a str);
+
+fn crafted(entries: &[CraftedEntry<'_>]) -> Vec<u8> {
     let mut builder = tar::Builder::new(Vec::new());
     for (path, kind, target) in entries {
         let mut header = Header::new_gnu();
@@ -205,7 +207,7 @@ fn an_archive_changes_nothing_outside_the_volume() {
     fs::write(outside.join("data"), "kept").unwrap();
     let (before, absolute) = (listing(&outside, "%T@"), format!("{}/data", outside.display()));
     let (link, through) = (("l", Symlink, "../outside"), "leads through a symbolic link");
-    let cases: [(&[(&str, EntryType, &str)], &str); 9] = [
+    let cases: [(&[CraftedEntry<'_>], &str); 9] = [
         (&[("../outside/data", Regular, "")], "leads outside"),
         (&[(&absolute, Regular, "")], "leads outside"),
         (&[link, ("l/data", Regular, "")], through),
