@@ -146,6 +146,8 @@ impl JobFile {
         let folder = open_folder(volume, parent, last.is_none())?;
         let mode = if self.is_executable { 0o755 } else { 0o644 };
         match read(&folder, name).map(|found| digest(&found)) {
+            // A database with a journal has changed, even if its own file has not.
+            Ok(found) if found != wanted && has_journal(&folder, name) => return Ok(false),
             Ok(found) if found == wanted || Some(&found) == last => {
                 let old = folder.place(name.as_ref())?.stat()?;
                 let keeps_mode = (old.st_mode & 0o100 != 0) == self.is_executable;
@@ -178,6 +180,15 @@ fn is_journal_of(path: &Path, database: &Path) -> bool {
         .as_bytes()
         .strip_prefix(database.as_os_str().as_bytes());
     matches!(suffix, Some(b"-journal" | b"-shm" | b"-wal"))
+}
+
+/// Returns true if SQLite keeps changes of this file beside it.
+fn has_journal(folder: &ConfinedFolder, database: &OsStr) -> bool {
+    ["-journal", "-wal"].into_iter().any(|suffix| {
+        let mut journal = database.to_owned();
+        journal.push(suffix);
+        fs::statat(folder.descriptor(), &journal, AtFlags::SYMLINK_NOFOLLOW).is_ok()
+    })
 }
 
 /// Returns true for the errors that a container causes by what it has done to a path, as opposed to those of the disk.
@@ -306,6 +317,15 @@ mod tests {
         let files = ["app.db", "app.db-wal", "app.db.txt"].map(|path| (path, "ours"));
         assert_eq!(fill(volume.path(), "", &files), ["app.db", "app.db-wal"]);
         assert!(!volume.path().join("app.db-wal").exists());
+    }
+
+    #[test]
+    fn a_database_is_not_replaced_under_its_journal() {
+        let volume = tempfile::tempdir().unwrap();
+        fill(volume.path(), "", &[("app.db", "1")]);
+        write(volume.path().join("app.db-wal"), "committed rows").unwrap();
+        assert_eq!(fill(volume.path(), "", &[("app.db", "2")]), ["app.db"]);
+        assert_eq!(read_to_string(volume.path().join("app.db")).unwrap(), "1");
     }
 
     #[test]

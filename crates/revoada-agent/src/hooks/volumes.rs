@@ -10,6 +10,7 @@
 mod sizes;
 mod store;
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -181,13 +182,36 @@ pub(crate) fn remove_all(folder: &Path) -> io::Result<()> {
     }
 }
 
-/// Deletes the volumes whose names begin with a prefix. It fails for one that a container uses.
+/// Returns the name of the empty volume that marks another one as adopted.
+fn adoption_mark(engine_name: &str) -> String {
+    format!("adopted.{engine_name}")
+}
+
+/// Returns the listed volumes whose names begin with a prefix, and that no other node has adopted.
+fn own_volumes<'a>(listed: &'a str, prefix: &str) -> Vec<&'a str> {
+    let all: BTreeSet<&str> = listed.lines().collect();
+    let is_own = |name: &&str| name.starts_with(prefix) && !all.contains(&*adoption_mark(name));
+    listed.lines().filter(is_own).collect()
+}
+
+/// Deletes the volumes of the node with this prefix. It fails for one that a container uses.
 async fn remove(engine: &EngineClient, prefix: &str) -> Result<(), EngineCallError> {
     let listed = engine.ask(&["volume", "ls", "--quiet"]).await?;
-    let own: Vec<&str> = listed.lines().filter(|name| name.starts_with(prefix)).collect();
+    let own = own_volumes(&listed, prefix);
     if own.is_empty() {
         return Ok(());
     }
     let command = engine.command(&[&["volume", "rm"], &own[..]].concat());
     engine.call(&command, CHANGE_TIME).await.map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_purge_spares_the_volumes_that_another_node_has_adopted() {
+        let listed = "revoada.a.default.db\nrevoada.a.default.web\nadopted.revoada.a.default.db\nrevoada.b.default.db";
+        assert_eq!(own_volumes(listed, "revoada.a."), ["revoada.a.default.web"]);
+    }
 }

@@ -100,7 +100,7 @@ fn is_below(path: &str, folder: &str) -> bool {
 }
 
 /// Returns the name of the shared volume of a node that holds one of a claim's volumes.
-fn shared_volume<'a>(node: &'a WorkNode, volume: &str) -> Option<&'a str> {
+pub(super) fn shared_volume<'a>(node: &'a WorkNode, volume: &str) -> Option<&'a str> {
     if volume == EPHEMERAL_DISK || volume.starts_with(NAMED_VOLUME) {
         return None;
     }

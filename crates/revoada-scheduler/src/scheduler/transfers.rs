@@ -7,16 +7,27 @@
 
 use std::sync::Arc;
 
+use super::data_claims::{NAMED_VOLUME, shared_volume};
 use super::evaluations::EvaluationCause;
 use super::instances::MIGRATED;
 use super::ranking::NodeRanking;
 use super::sanitize::bounded_text;
 use super::volumes::as_arguments;
 use crate::{
-    DesiredStatus, EngineCopy, FilledVolume, JobNamespace, JobType, JobVersion, NamespacedName, TransferCommand,
-    TransferPhase, TransferStep, VolumeKey, VolumeRecord, VolumeStatus, VolumeTransfer, WorkId, WorkNode,
-    WorkNodeStatus, WorkRefused, WorkState, engine_name_part, engine_volume_prefix, limits,
+    DataClaim, DesiredStatus, EngineCopy, FilledVolume, JobNamespace, JobType, JobVersion, NamespacedName,
+    TransferCommand, TransferPhase, TransferStep, VolumeKey, VolumeRecord, VolumeStatus, VolumeTransfer, WorkId,
+    WorkNode, WorkNodeStatus, WorkRefused, WorkState, engine_name_part, engine_volume_prefix, limits,
 };
+
+/// The beginning of the part that a copy has in its engine's name, between the node's prefix and the namespace.
+const COPY_MARK: &str = "copy-";
+
+/// Returns `NAMESPACE.NAME` if the rest of an engine's name, after the node's prefix, is that of a copy. The name of a volume
+/// that a job has created has no further part.
+pub(super) fn name_of_copy(rest: &str) -> Option<&str> {
+    let (_, name) = rest.strip_prefix(COPY_MARK)?.split_once('.')?;
+    name.contains('.').then_some(name)
+}
 
 fn copy_of(record: &VolumeRecord) -> EngineCopy {
     EngineCopy {
@@ -88,9 +99,11 @@ impl WorkState {
             TransferPhase::Done => Some(&transfer.target),
             _ => transfer.original.as_ref(),
         };
-        let valid = valid.filter(|valid| self.is_recorded(valid)).cloned();
+        let valid = valid.and_then(|valid| self.recorded_successor(valid));
         let mut steps = transfer.obsolete.iter().cloned().filter_map(|copy| {
-            if self.is_recorded(&copy) || self.get::<WorkNode>(&copy.node).is_none() {
+            // If the new copy was lost, the outdated original is the last one.
+            let is_last = valid.is_none() && transfer.original.as_ref() == Some(&copy);
+            if is_last || self.record_of(&copy).is_some() || self.get::<WorkNode>(&copy.node).is_none() {
                 return Some(TransferStep::Execute(TransferCommand::Forget { transfer: id, copy }));
             }
             let is_ready = |copy: &EngineCopy| {
@@ -104,9 +117,39 @@ impl WorkState {
         steps.next().or(waiting)
     }
 
-    fn is_recorded(&self, copy: &EngineCopy) -> bool {
-        let mut records = self.volumes_on_node(copy.node);
-        records.any(|record| record.engine_name == copy.engine_name)
+    /// Returns the record of a copy. A node that shares its engine may have adopted it.
+    fn record_of(&self, copy: &EngineCopy) -> Option<&Arc<VolumeRecord>> {
+        self.all::<VolumeRecord>()
+            .find(|record| record.engine_name == copy.engine_name)
+    }
+
+    /// Returns a copy if it is the valid one, or else the valid copy that later transfers have replaced it with.
+    fn recorded_successor(&self, copy: &EngineCopy) -> Option<EngineCopy> {
+        let next = |copy: &&EngineCopy| {
+            let mut done = self
+                .all::<VolumeTransfer>()
+                .filter(|one| one.phase == TransferPhase::Done);
+            Some(&done.find(|one| one.original.as_ref() == Some(*copy))?.target)
+        };
+        let mut copies = std::iter::successors(Some(copy), next);
+        copies
+            .find_map(|copy| self.record_of(copy))
+            .map(|record| copy_of(record))
+    }
+
+    /// Returns true if a transfer of a volume is stored, whose unfinished copies a report may still have.
+    pub(super) fn has_transfers_of(&self, namespace: &str, name: &str) -> bool {
+        let is_of_it = |one: &Arc<VolumeTransfer>| {
+            engine_name_part(&one.volume.namespace) == namespace && engine_name_part(&one.volume.name) == name
+        };
+        self.all::<VolumeTransfer>().any(is_of_it)
+    }
+
+    /// Forgets all transfers after a restore. They may have ended since the snapshot, so any of their copies may be in use.
+    pub(super) fn forget_transfers(&mut self) {
+        for id in self.all::<VolumeTransfer>().map(|one| one.id).collect::<Vec<_>>() {
+            self.remove::<VolumeTransfer>(&id);
+        }
     }
 
     fn original_of(&self, transfer: &VolumeTransfer) -> Option<&Arc<VolumeRecord>> {
@@ -206,12 +249,13 @@ impl WorkState {
             TransferCommand::BeginCopy(transfer) => {
                 let mut transfer = self.copyable_transfer(transfer)?;
                 transfer.give_up_attempt();
-                let (prefix, name) = (
+                transfer.target.engine_name = format!(
+                    "{}{COPY_MARK}{:016x}.{}.{}",
                     engine_volume_prefix(transfer.target.node),
+                    self.draw().0 >> 64,
+                    engine_name_part(&transfer.volume.namespace),
                     engine_name_part(&transfer.volume.name),
                 );
-                // Without a further dot, the name is that of no volume which a job creates.
-                transfer.target.engine_name = format!("{prefix}copy-{name}-{:016x}", self.draw().0 >> 64);
                 transfer.phase = TransferPhase::Copying;
                 self.put(transfer);
                 Ok(())
@@ -235,7 +279,7 @@ impl WorkState {
         let record = record.ok_or_else(|| WorkRefused::NotFound(format!("there is no volume {:?}", volume.name)))?;
         let node = self.node_for(to)?;
         let (name, node_name) = (&volume.name, &node.name);
-        let users = self.active_users(&record);
+        let (users, beside) = (self.active_users(&record), self.data_beside(&record, &node));
         let is_misfit = |user: &ActiveUser| !NodeRanking::new(self, user.version.clone(), user.position).keeps(to);
         let reason = if to == volume.node {
             format!("the volume {name:?} is already on {node_name}")
@@ -243,6 +287,12 @@ impl WorkState {
             format!("the engine of {} does not have the volume {name:?}", record.node_name)
         } else if !node.is_eligible() {
             format!("the node {node_name} is draining or ineligible")
+        } else if let Some((claim, path)) = beside {
+            format!(
+                "{:?} of the job {:?} uses the volume, and also has data on {} that cannot move ({path}); put that data \
+                 into a volume first",
+                claim.key.group, claim.key.job.name, record.node_name
+            )
         } else if let Some(ActiveUser { version, position }) = users.into_iter().find(is_misfit) {
             format!(
                 "{:?} of the job {:?} uses the volume, and its constraints or drivers rule out {node_name}; change or stop \
@@ -253,6 +303,15 @@ impl WorkState {
             return Ok(());
         };
         Err(WorkRefused::Invalid(reason))
+    }
+
+    /// Returns a claim on a volume, with other data of it that would keep its instance away from the node `to`.
+    fn data_beside(&self, volume: &VolumeRecord, to: &WorkNode) -> Option<(Arc<DataClaim>, String)> {
+        self.claims_on(volume).into_iter().find_map(|claim| {
+            let stays = |entry: &&String| !entry.starts_with(NAMED_VOLUME) && shared_volume(to, entry).is_none();
+            let entry = claim.volumes.iter().find(stays)?.clone();
+            Some((claim, entry))
+        })
     }
 
     fn check_import(&self, volume: &VolumeKey, may_replace: bool) -> Result<(), WorkRefused> {
@@ -348,6 +407,11 @@ impl WorkState {
         let mut transfer = self.copyable_transfer(id)?;
         if transfer.phase != TransferPhase::Copying || transfer.target.engine_name != engine_name {
             return Err(WorkRefused::Conflict("another attempt has begun".to_owned()));
+        }
+        if transfer.is_import && transfer.original.is_some() && filled.files == 0 {
+            // `tar` writes a valid archive even if it has found none of its files.
+            let reason = "the archive is empty, so the volume keeps its data".to_owned();
+            return self.run_transfer_command(TransferCommand::Fail { transfer: id, reason });
         }
         let node = self.node_for(transfer.target.node)?;
         filled.engine = bounded_text(&filled.engine, limits::REPORTED_TEXT_BYTES_MAX);

@@ -238,7 +238,8 @@ impl GroupVolumes {
             if let Some(claim) = claim.filter(|claim| is_on(&copies, claim.node)) {
                 copies.retain(|copy| copy.key.node == claim.node || (is_one && data.is_translated));
             } else if !data.is_translated {
-                copies.retain(|copy| (is_one || claim.is_some()) && (copy.job.is_empty() || copy.job == key.job.name));
+                // A volume that the instance has claimed and that is no longer on its node was moved, whichever job created it.
+                copies.retain(|copy| claim.is_some() || (is_one && (copy.job.is_empty() || copy.job == key.job.name)));
             }
             if copies.is_empty() && is_common && (data.is_translated || data.is_tied) {
                 copies.extend(about_to_exist(state, data, key, name));

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use super::data_claims::{NAMED_VOLUME, has_started, owner_of_claims};
 use super::sanitize::bounded_text;
+use super::transfers::name_of_copy;
 use super::volumes::{GroupMounts, claim_holds};
 use crate::limits::{REPORTED_TEXT_BYTES_MAX, UNTRUSTED_VOLUMES_MAX, VOLUMES_PER_NODE_MAX};
 use crate::volume::{fits_engine_name, image_volume_owner, readable_part};
@@ -227,9 +228,17 @@ impl WorkState {
         }
         let before = self.clone();
         unknown.retain(|engine_name| !self.was_replaced_by_transfer(node.id, engine_name));
-        let parts = unknown
-            .into_iter()
-            .filter_map(|whole| Some((whole, whole[prefix.len()..].split_once('.')?)));
+        let parts = unknown.into_iter().filter_map(|whole| {
+            let rest = &whole[prefix.len()..];
+            let Some(of_copy) = name_of_copy(rest) else {
+                return Some((whole, rest.split_once('.')?));
+            };
+            // Only the copy of a transfer that a restore has forgotten gets a record, and only if it is the volume's sole trace.
+            let (namespace, name) = of_copy.split_once('.')?;
+            let is_known =
+                before.has_transfers_of(namespace, name) || before.volumes_named(namespace, name).next().is_some();
+            (!is_known).then_some((whole, (namespace, name)))
+        });
         let (mut groups, mut last_namespace) = (Vec::new(), "");
         for (engine_name, (namespace, name)) in parts.take(room) {
             let mut namespaces = before.all::<JobNamespace>().map(|known| known.name.as_str());

@@ -242,6 +242,7 @@ impl WorkState {
             VolumeCommand::Report { node, report } => self.report_volumes(node, report),
             VolumeCommand::Delete(key) => self.delete_volume(&key)?,
             VolumeCommand::CancelDeletions => {
+                self.forget_transfers();
                 let doomed = self
                     .all::<VolumeRecord>()
                     .filter(|volume| volume.status == VolumeStatus::Deleting);

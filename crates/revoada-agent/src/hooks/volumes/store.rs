@@ -13,7 +13,7 @@ use revoada_scheduler::{
 use tokio::sync::watch;
 
 use super::sizes::VolumeMeter;
-use super::{is_in, record_use};
+use super::{adoption_mark, is_in, record_use};
 use crate::containers::ContainerDrivers;
 use crate::containers::engine::{CHANGE_TIME, EngineCallError, EngineClient};
 use crate::driver::TaskSetupError;
@@ -156,6 +156,10 @@ impl NodeVolumes {
             Err(error) if !error.mentions(&["no such volume"]) => return Err(failed(error)),
             _ => listed.remove(engine_name),
         };
+        if self.is_adopted(engine_name) {
+            // A mark that stays behind is an empty volume.
+            drop(engine.ask(&["volume", "rm", &adoption_mark(engine_name)]).await);
+        }
         self.publish(&engine, &listed);
         Ok(())
     }
@@ -184,6 +188,36 @@ impl NodeVolumes {
         self.meter.measure(folders.unwrap_or_default()).await
     }
 
+    /// Returns true for a volume that another node has created.
+    fn is_adopted(&self, engine_name: &str) -> bool {
+        !engine_name.starts_with(&engine_volume_prefix(self.settings.node))
+    }
+
+    /// Marks the volumes that this node has adopted, so that `down --purge` of their former node spares them. `marked` has
+    /// those that are done.
+    async fn mark_adopted(&self, engine: &EngineClient, present: &BTreeSet<String>, marked: &mut BTreeSet<String>) {
+        let assignment = Arc::clone(&self.assignment.borrow());
+        for name in self.adopted(&assignment) {
+            if present.contains(&name) && !marked.contains(&name) {
+                match engine.ask(&["volume", "create", &adoption_mark(&name)]).await {
+                    Err(error) if !error.mentions(&["already exists"]) => {
+                        tracing::warn!(volume = name, %error, "cannot mark a volume as adopted");
+                    }
+                    _ => _ = marked.insert(name),
+                }
+            }
+        }
+    }
+
+    fn adopted(&self, assignment: &NodeAssignment) -> Vec<String> {
+        let kept = assignment
+            .volumes
+            .iter()
+            .filter(|record| record.status != VolumeStatus::Deleting);
+        let names = kept.map(|record| record.engine_name.clone());
+        names.filter(|name| self.is_adopted(name)).collect()
+    }
+
     /// Keeps the report current, and deletes the volumes that the leader has marked for that. Runs until it is dropped.
     pub async fn keep(&self, mut machine: watch::Receiver<NodeFingerprint>) {
         let has_engine = |machine: &NodeFingerprint| machine.drivers.get("docker").is_some_and(|driver| driver.healthy);
@@ -194,12 +228,14 @@ impl NodeVolumes {
                 .filter(|record| record.status == VolumeStatus::Deleting);
             records.cloned().collect()
         };
-        let mut assignment = self.assignment.clone();
+        let (mut assignment, mut marked) = (self.assignment.clone(), BTreeSet::new());
         while machine.wait_for(has_engine).await.is_ok() {
-            let records = doomed(&assignment.borrow_and_update());
+            let seen = Arc::clone(&assignment.borrow_and_update());
+            let (records, adopted) = (doomed(&seen), self.adopted(&seen));
             if let Ok(engine) = self.containers.engine().await
                 && let Ok(present) = self.refresh(&engine).await
             {
+                self.mark_adopted(&engine, &present, &mut marked).await;
                 for record in records
                     .iter()
                     .filter(|one| is_in(one, &engine) && present.contains(&one.engine_name))
@@ -209,7 +245,8 @@ impl NodeVolumes {
                     }
                 }
             }
-            let changed = async { assignment.wait_for(|new| doomed(new) != records).await.is_ok() };
+            let is_changed = |new: &Arc<NodeAssignment>| doomed(new) != records || self.adopted(new) != adopted;
+            let changed = async { assignment.wait_for(is_changed).await.is_ok() };
             drop(tokio::time::timeout(LISTING_INTERVAL, changed).await);
         }
     }

@@ -140,7 +140,13 @@ impl TransferBench {
         let mut attempt = self.attempts.remove(position);
         let (transfer, target) = (attempt.transfer.id, place(&attempt.transfer.target));
         if attempt.is_filled {
-            let (engine_name, filled) = (target.1, FilledVolume::default());
+            let (engine_name, filled) = (
+                target.1,
+                FilledVolume {
+                    files: 1,
+                    ..FilledVolume::default()
+                },
+            );
             let finish = TransferCommand::Finish {
                 transfer,
                 engine_name,
@@ -279,4 +285,99 @@ fn an_import_replaces_a_volume_only_if_asked_to() {
         author: String::new(),
     };
     assert!(matches!(world.command(import), Err(WorkRefused::Conflict(_))));
+}
+
+#[test]
+fn an_empty_archive_replaces_no_volume() {
+    let mut world = TransferBench::new();
+    let before = world.record();
+    world.begin(before.key.node).unwrap();
+    world.follow();
+    world.lead();
+    let attempt = world.attempts.remove(0).transfer;
+    let finish = TransferCommand::Finish {
+        transfer: attempt.id,
+        engine_name: attempt.target.engine_name.clone(),
+        filled: FilledVolume::default(),
+    };
+    world.command(finish).unwrap();
+    assert_eq!(world.record().engine_name, before.engine_name);
+    let failure = &world.bench.state.get::<VolumeTransfer>(&attempt.id).unwrap().failure;
+    assert!(failure.contains("empty"), "{failure}");
+}
+
+#[test]
+fn the_original_stays_if_the_new_copy_is_lost_before_its_deletion() {
+    let mut world = TransferBench::new();
+    let before = world.record();
+    world.begin(WorkId(before.key.node.0 % 3 + 1)).unwrap();
+    world.follow();
+    world.lead();
+    world.copy(0);
+    world.copy(0);
+    let lost = world.record().key.clone();
+    world.bench.state.remove::<VolumeRecord>(&lost);
+    world.lead();
+    assert!(
+        world
+            .engines
+            .contains_key(&(before.key.node, before.engine_name.clone()))
+    );
+}
+
+#[test]
+fn a_restore_deletes_no_copy_and_finds_a_volume_that_was_imported_after_its_snapshot() {
+    let mut bench = SchedulerBench::new(1);
+    bench.send(WorkCommand::Volume(VolumeCommand::Enable));
+    let volume = VolumeKey {
+        namespace: DEFAULT_NAMESPACE.to_owned(),
+        name: "data".to_owned(),
+        node: WorkId(1),
+    };
+    bench.send(WorkCommand::Transfer(TransferCommand::Import {
+        volume: volume.clone(),
+        may_replace: false,
+        author: String::new(),
+    }));
+    let id = bench.state.all::<VolumeTransfer>().next().unwrap().id;
+    bench.send(WorkCommand::Transfer(TransferCommand::BeginCopy(id)));
+    let copy = bench
+        .state
+        .get::<VolumeTransfer>(&id)
+        .unwrap()
+        .target
+        .engine_name
+        .clone();
+    let report = || {
+        let report = VolumeReport {
+            engine: "docker".to_owned(),
+            present: [copy.clone()].into(),
+            ..VolumeReport::default()
+        };
+        WorkCommand::Volume(VolumeCommand::Report {
+            node: WorkId(1),
+            report,
+        })
+    };
+    bench.send(report());
+    assert!(
+        bench.state.get::<VolumeRecord>(&volume).is_none(),
+        "the copy is not finished"
+    );
+
+    bench.send(WorkCommand::Volume(VolumeCommand::CancelDeletions));
+    assert!(bench.state.transfer_step(id).is_none());
+    bench.send(report());
+    assert_eq!(bench.state.get::<VolumeRecord>(&volume).unwrap().engine_name, copy);
+}
+
+#[test]
+fn a_volume_does_not_move_away_from_a_host_path_of_its_service() {
+    let mut world = TransferBench::new();
+    let mut job = database();
+    job["task"]["Config"]["volumes"] = json!(["/srv/media:/media"]);
+    world.bench.send(run("db", 1, &job));
+    world.bench.converge();
+    let refused = world.begin(WorkId(world.record().key.node.0 % 3 + 1)).unwrap_err();
+    assert!(refused.to_string().contains("cannot move (/srv/media)"), "{refused}");
 }

@@ -67,7 +67,11 @@ async fn has_only_copy(rig: &JobsRig, node: usize) {
             let volumes = fs::read_dir(folder).into_iter().flatten().flatten();
             found.extend(
                 volumes
-                    .filter(|one| one.file_name().to_string_lossy().contains(".copy-shop_stock-"))
+                    .filter(|one| {
+                        one.file_name()
+                            .to_str()
+                            .is_some_and(|name| name.contains(".copy-") && name.ends_with(".shop_stock"))
+                    })
                     .map(|_| number),
             );
         }
