@@ -16,7 +16,7 @@ async fn a_forwarded_call_is_pinned() {
         file.written("number of passed on", &[PASSED_ON]);
     });
     let router = Router::new().route("/v1/kubernetes/certs", axum::routing::get(async || "certificates"));
-    let answered = answer(&Arc::new(OnceLock::from(router)), &stored).await;
+    let answered = answer(Some(router), &stored).await;
     compare_pinned("passed-answer.txt", |file| stored = file.written("answer", &answered));
     let answered = whole(&Bytes::from(stored));
     assert_eq!(answered.status(), StatusCode::OK);
