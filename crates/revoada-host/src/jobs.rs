@@ -21,7 +21,8 @@ use revoada_jobs::{
     AgentSettings, AllocationHook, HostVolume, JobsService, JobsSettings, LeaderSettings, LoopbackRegistry, NOMAD_PATH,
     WorkId, WorkRoster,
 };
-use revoada_node::subsystem::{Subsystem, SubsystemContext, SubsystemStop};
+use revoada_node::SubsystemContext;
+use revoada_node::subsystem::{Subsystem, SubsystemStop};
 use revoada_rpc::NodeRpc;
 use revoada_store::access::AuthenticatedCaller;
 use tokio_util::sync::CancellationToken;

@@ -9,8 +9,8 @@ use revoada_kubernetes::{
     EtcdSocket, Kubernetes, KubernetesContext, KubernetesPlace, KubernetesSettings, KubernetesSettingsError,
     KubernetesSubsystem,
 };
+use revoada_node::SubsystemContext;
 use revoada_node::fencing::{Fencing, FencingOptions, FencingSubsystem};
-use revoada_node::subsystem::SubsystemContext;
 
 use crate::boot::BootError;
 use crate::config::{EtcdBounds, NodeConfig};

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use axum::Router;
 use revoada_mesh::transport::{ConnectionHandler, NodeProtocol};
-use revoada_node::AuditPages;
-use revoada_node::subsystem::{AttachedSubsystems, Subsystem, SubsystemContext, SubsystemList, SubsystemStop};
+use revoada_node::subsystem::{AttachedSubsystems, Subsystem, SubsystemList, SubsystemStop};
+use revoada_node::{AuditPages, SubsystemContext};
 use revoada_store::audit::read_page;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;

@@ -41,6 +41,7 @@ pub mod roster;
 pub mod sealed_secret;
 pub mod stored_value;
 pub mod subsystem;
+mod subsystem_context;
 pub mod tasks;
 pub mod untrusted;
 pub mod untrusted_peers;
@@ -49,4 +50,5 @@ mod witness;
 
 pub use admin::AuditPages;
 pub use gate::VERSION;
+pub use subsystem_context::SubsystemContext;
 pub use upgrade::outdated_members;

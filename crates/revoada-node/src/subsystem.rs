@@ -3,7 +3,6 @@
 //! The host, the admin port, the health checks and the recovery go through one list of subsystems and name none of them, so a
 //! subsystem can be a crate that depends on this one. One that is disabled is not in the list.
 
-use std::path::Path;
 use std::sync::{Arc, OnceLock, Weak};
 
 use async_trait::async_trait;
@@ -12,22 +11,14 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use revoada_attest::NodeId;
 use revoada_core::FeatureLevel;
-use revoada_core::cluster_file::ClusterFile;
 use revoada_core::error::ErrorKind;
 use revoada_mesh::consensus::ProposeError;
-use revoada_mesh::keyspace::{EntropySource, RaftKeyspace, WallClock};
-use revoada_mesh::membership::GossipView;
 use revoada_mesh::transport::{ConnectionHandler, NodeProtocol};
-use revoada_rpc::NodeRpc;
-use revoada_store::access::AccessControl;
+use revoada_store::HealthCheck;
 use revoada_store::admin::NodeStatus;
 use revoada_store::admin::departure::{Departure, DepartureBlocker};
-use revoada_store::audit::AuditTrail;
-use revoada_store::{ClusterAdmin, HealthCheck};
-use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::member::ClusterMember;
 pub use crate::refusal::LeaderRefusal;
 pub use crate::request_codes::SubsystemRequest;
 
@@ -42,7 +33,7 @@ pub trait Subsystem: Send + Sync {
         Router::new()
     }
 
-    /// Returns its handlers for connections from other nodes. New calls need none: they use [`SubsystemContext::rpc`].
+    /// Returns its handlers for connections from other nodes. New calls need none: they use `revoada_rpc`.
     fn protocols(&self) -> Vec<(NodeProtocol, ConnectionHandler)> {
         Vec::new()
     }
@@ -109,32 +100,6 @@ pub enum SubsystemStop {
     MayRestart,
     /// The node was removed from the cluster.
     Removed,
-}
-
-/// The parts of a trusted node with which a subsystem starts.
-pub struct SubsystemContext<'a> {
-    /// The node's data folder.
-    pub folder: &'a Path,
-    /// The cluster, with the declaration that the node has started with.
-    pub cluster_file: &'a Arc<ClusterFile>,
-    /// The node's key, address and consensus.
-    pub member: &'a ClusterMember,
-    /// The membership, as gossip reports it.
-    pub view: watch::Receiver<GossipView>,
-    /// The replicated keys.
-    pub keyspace: Arc<RaftKeyspace>,
-    /// Calls to and from other nodes.
-    pub rpc: NodeRpc,
-    /// The status of the cluster, and changes of roles.
-    pub admin: Arc<dyn ClusterAdmin>,
-    /// The users and their permissions.
-    pub access: AccessControl,
-    /// The node's audit log.
-    pub audit: AuditTrail,
-    /// The time, in milliseconds since 1970.
-    pub clock_ms: WallClock,
-    /// Random bytes.
-    pub entropy: EntropySource,
 }
 
 /// The subsystems of a node, in the order of their start.

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use revoada_core::declaration::{FaceKind, UpstreamRegistry};
-use revoada_node::subsystem::SubsystemContext;
+use revoada_node::SubsystemContext;
 
 use crate::config::NodeConfig;
 use crate::engine_files::{containerd_advice, keep_for_containerd};

@@ -10,7 +10,7 @@ use revoada_content::{ContentError, ContentNeeds, NeededImage};
 use revoada_core::declaration::UpstreamRegistry;
 use revoada_core::error::{ErrorChain, ErrorKind};
 use revoada_core::keyspace::{KeyRange, KeyspaceView, RangeQuery, space};
-use revoada_node::subsystem::SubsystemContext;
+use revoada_node::SubsystemContext;
 use revoada_store::{Consistency, Keyspace, ListRequest, StoreBackend};
 
 use super::image_names::{FoundImageNames, needed};

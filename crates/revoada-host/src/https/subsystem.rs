@@ -6,7 +6,8 @@ use async_trait::async_trait;
 use axum::Router;
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use revoada_node::subsystem::{Subsystem, SubsystemContext, SubsystemRequest};
+use revoada_node::SubsystemContext;
+use revoada_node::subsystem::{Subsystem, SubsystemRequest};
 use revoada_store::ClusterAdmin;
 use tokio_util::sync::CancellationToken;
 

@@ -24,8 +24,9 @@ use revoada_core::error::ErrorKind;
 use revoada_core::timestamp::milliseconds;
 use revoada_mesh::consensus::{Consensus, ProposeError};
 use revoada_mesh::runtime::Runtime;
+use revoada_node::SubsystemContext;
 use revoada_node::hooks::SupervisedComponents;
-use revoada_node::subsystem::{LeaderRefusal, Subsystem, SubsystemContext, SubsystemRequest};
+use revoada_node::subsystem::{LeaderRefusal, Subsystem, SubsystemRequest};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 

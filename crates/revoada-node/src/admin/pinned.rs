@@ -6,6 +6,8 @@ use serde::de::DeserializeOwned;
 use super::progress::TopologyProgress;
 use super::*;
 use crate::pinned_file::{PinnedFile, compare_pinned};
+use crate::request_codes::ROLE_REQUEST;
+use crate::role_grant::RoleRequestAnswer;
 use crate::roster::RosterChangeRequest;
 
 const NODE: NodeId = NodeId::from_bytes([0xe1; 32]);
