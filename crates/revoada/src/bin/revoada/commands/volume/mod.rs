@@ -28,6 +28,7 @@ Examples:
   revoada volume export shop_db --to db.tar
   revoada volume import shop_db --from db.tar
   revoada volume move shop_db --to node-2
+  revoada volume cancel shop_db
   revoada volume delete shop_db --node node-2
   revoada volume adopt shop_db --to node-3     after node-3 has joined again
 
