@@ -102,7 +102,11 @@ machines.
 
 The command measures `cargo build --profile dist`, or the program that `REVOADA_BIN` names; build time and size are those of
 `cargo build --release`. Figures up to 0.7.0 are of the release build of that time, which had link-time optimization.
-The [packages](install.md) also use `dist`, with musl; under full load, those of 0.7.0 were 3 to 25 % slower.
+
+The [packages](install.md) use `dist` with musl. They serve 0.90 (0.86 to 1.05) times the puts of `cargo build --release`, and
+0.82 (0.80 to 1.00) times its gets. These are medians of five rounds in turns, on three nodes, of
+`revoada bench put --size 1024 --seconds 4 --clients 256 --connections 16` and the same with `get`. In a profile, musl's
+`memcmp` takes 11 % of the nodes' processor time, and glibc's 3 to 4 %. The allocator is the same in both.
 
 "#;
 const OWN_HEAD: &str = "\
