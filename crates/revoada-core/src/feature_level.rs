@@ -14,7 +14,7 @@
 //! | 4 | 0.5.0 | users, roles and tokens; the authors and last versions of resources; one CA for the HTTPS API; the requesters of role changes and permits; addresses in `audit.log` |
 //! | 5 | 0.6.0 | jobs; untrusted nodes, and permits for many machines |
 //! | 6 | 0.7.0 | the records of images, files and rollouts; `strategy.content` in the declaration |
-//! | 7 | 0.8.0 | the leader decides when a node can be removed |
+//! | 7 | 0.8.0 | the leader decides when a node can be removed; the records of volumes and of their transfers |
 
 use std::fmt;
 
