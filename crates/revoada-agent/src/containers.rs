@@ -5,6 +5,7 @@
 //! would land in the task's log instead of its events.
 
 pub(crate) mod arguments;
+mod bind_copies;
 mod credentials;
 pub(crate) mod engine;
 mod environment;
@@ -227,6 +228,8 @@ impl ContainerDrivers {
             }
         }
         Box::pin(volume_folders::prepare(&engine, task, &volumes, &mut flags, progress)).await?;
+        let copies = bind_copies::BindCopies::parse(task).map_err(invalid)?;
+        Box::pin(copies.write(task)).await?;
         let (own_engine, own_task, image_id) = (Arc::clone(&engine), task.clone(), image.id);
         let command = blocking(move || {
             mounts::add_flags(&own_task, hosts, &volumes, &mut flags).map_err(invalid)?;
@@ -238,6 +241,7 @@ impl ContainerDrivers {
         let created = Box::pin(create(&engine, &command, &name, &ports, "create container")).await;
         drop(tokio::fs::remove_file(task_files(task).join(ENV_FILE)).await);
         let id = created?;
+        Box::pin(copies.give_to_user(&engine, task, &id, progress)).await?;
         Ok(TaskLaunch {
             run: attachment(&engine, task, &id)?,
             stop_signal: image.stop_signal,

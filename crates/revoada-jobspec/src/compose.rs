@@ -1,19 +1,30 @@
-//! Translates a Compose file into a job.
+//! Translates the Compose files of a project into a job: [`load_compose`] merges them, and [`translate_compose`] reads the
+//! result.
 //!
 //! Each service becomes a group with one container, so the scheduler may place the services of a project on different nodes,
 //! where they find each other by name. A node cannot see the folder of the file: small files that services mount travel in
 //! the job, and secrets in variables beside it. Every key is translated, or named in a warning or an error. Rejected: one
 //! group for the whole project, which could neither scale nor update a single service.
 
+mod command;
 mod container;
+mod copies;
+mod env_file;
 mod fields;
 mod files;
 mod folders;
 mod limits;
+mod load;
+mod merge;
+mod modes;
 mod mounts;
+mod paths;
 mod ports;
 mod project;
 mod scheduling;
+mod shared_networks;
+mod source;
+mod swarm;
 #[cfg(test)]
 mod tests;
 mod variables;
@@ -26,14 +37,16 @@ use revoada_scheduler::StringMap;
 use serde_json::Value;
 
 use crate::InvalidJob;
+use copies::BinaryFiles;
 use fields::{ComposeField, ComposeReport};
 pub use files::{ComposeEntry, ComposeFiles, ComposeFolder};
+pub use source::{ComposeSource, is_compose_file};
 
-/// A Compose file with its context.
+/// The Compose files of a project, with their context.
 #[derive(Clone, Copy)]
 pub struct ComposeInput<'a> {
-    /// The text of the file.
-    pub text: &'a str,
+    /// The files. Each overrides those before it, and all paths start from the folder of the first.
+    pub sources: &'a [ComposeSource],
     /// The caller's environment, which wins over `.env`.
     pub environment: &'a StringMap,
     /// The files that it refers to.
@@ -50,13 +63,14 @@ pub struct ComposeInput<'a> {
     pub cluster: &'a ComposeCluster,
 }
 
-/// The facts about a cluster on which the mounts of a Compose file depend.
+/// The facts about a cluster on which the job of a Compose file depends.
 #[derive(Debug, Clone, Default)]
 pub struct ComposeCluster {
     /// The names of the volumes in the job's namespace.
     pub volumes: BTreeSet<String>,
-    /// All nodes understand the volume options `subpath` and `files`. Before feature level 7, some may ignore them.
-    pub fills_volumes: bool,
+    /// The cluster has feature level 7. Before that, some nodes may ignore the protocols of ports, the option `cpus`, and
+    /// the options with which mounts get files.
+    pub is_upgraded: bool,
 }
 
 /// The job of a Compose file. It has no source: the file may hold more than the job, such as comments and other profiles.
@@ -70,48 +84,93 @@ pub struct ComposeJob {
     pub warnings: Vec<String>,
 }
 
-/// Returns true if a text that is no resource looks like a Compose file.
-pub fn is_compose_file(text: &str) -> bool {
-    let has = |key: &str| text.lines().any(|line| line.starts_with(key));
-    if has("services:") {
-        return !has("kind:");
+/// The files of a project as one.
+#[derive(Debug, Clone)]
+pub struct ComposeModel {
+    /// The name of the project.
+    pub name: String,
+    /// A Compose file without `include`, `extends` and variables. Its scalars are strings or null, and its relative paths
+    /// start from the project's folder.
+    pub tree: Value,
+    /// The variables of the environment and of `.env`.
+    pub variables: StringMap,
+    /// The warnings so far.
+    pub warnings: Vec<String>,
+}
+
+impl ComposeModel {
+    /// Returns the services without profiles, and those with an enabled one. See [`ComposeInput::profiles`].
+    pub fn enabled_services(&self, profiles: &[String]) -> Vec<&str> {
+        let mut profiles: Vec<&str> = profiles.iter().map(String::as_str).collect();
+        if let (true, Some(listed)) = (profiles.is_empty(), self.variables.get("COMPOSE_PROFILES")) {
+            profiles = listed.split(',').map(str::trim).collect();
+        }
+        let unreported = ComposeReport::default();
+        let is_enabled = |service: &Value| {
+            let own = ComposeField::root(&service["profiles"], &unreported).texts();
+            own.is_empty() || profiles.contains(&"*") || own.iter().any(|profile| profiles.contains(profile))
+        };
+        let services = self.tree["services"].as_object().into_iter().flatten();
+        let enabled = services.filter(|(_, service)| is_enabled(service));
+        enabled.map(|(name, _)| name.as_str()).collect()
     }
-    yaml::parse(text).is_ok_and(|file| {
-        let has_services = file["services"].is_object() || file["include"].is_array();
-        has_services && file.get("kind").is_none()
+}
+
+/// Returns the variables of the environment and of `.env`. [`load_compose`] reports the mistakes in that file.
+pub fn project_variables(input: ComposeInput<'_>) -> StringMap {
+    variables::of_project(input, &ComposeReport::default())
+}
+
+/// Merges the files of a project with those that they include or extend, and replaces their variables.
+///
+/// # Errors
+/// A file is missing or not valid, a required variable is not set, or the project has no valid name.
+pub fn load_compose(input: ComposeInput<'_>) -> Result<ComposeModel, InvalidJob> {
+    let report = ComposeReport::default();
+    let mut variables = variables::of_project(input, &report);
+    let name = project::name(input, &variables).map_err(one_problem)?;
+    variables.insert(project::NAME_VARIABLE.to_owned(), name.clone());
+    let sources = Vec::from_iter(input.sources);
+    let tree = load::ProjectLoader::new(input.files, &report).load(&sources, "", &variables);
+    Ok(ComposeModel {
+        name,
+        tree,
+        variables,
+        warnings: report.finish()?,
     })
 }
 
-/// Translates a Compose file.
+/// Translates a project.
 ///
 /// # Errors
 /// Lists everything that is not valid or not supported, each with its path in the file.
-pub fn translate_compose(input: ComposeInput<'_>) -> Result<ComposeJob, InvalidJob> {
-    let report = ComposeReport::default();
-    let mut file = yaml::parse(input.text).map_err(one_problem)?;
-    let mut variables = variables::of_project(input, &report);
-    let name = project::name(input, &file, &variables).map_err(one_problem)?;
-    variables.insert(project::NAME_VARIABLE.to_owned(), name.clone());
-    variables::substitute_all(&mut file, &variables, &report);
-    let translated = project::translate(input, &name, &variables, &ComposeField::root(&file, &report));
-    Ok(ComposeJob {
-        warnings: report.finish()?,
-        ..translated
-    })
+pub fn translate_compose(input: ComposeInput<'_>, model: &ComposeModel) -> Result<ComposeJob, InvalidJob> {
+    let translate = |binary_files| -> Result<ComposeJob, InvalidJob> {
+        let report = ComposeReport::default();
+        let translated = project::translate(input, model, binary_files, &report);
+        Ok(ComposeJob {
+            warnings: [model.warnings.clone(), report.finish()?].concat(),
+            ..translated
+        })
+    };
+    if !input.cluster.is_upgraded {
+        return translate(BinaryFiles::Unsupported);
+    }
+    // Earlier versions left these files out, so a project that is too large with them still has to run.
+    translate(BinaryFiles::Copied).or_else(|invalid| translate(BinaryFiles::TooLarge).map_err(|_| invalid))
 }
 
-/// Returns the id of the job of a Compose file, even if the rest of the file is not valid.
+/// Returns the id of the job of a project, even if the rest of its files is not valid.
 ///
 /// # Errors
-/// The text is not YAML, the project has no valid name, or the file with variables, which may set it, is unreadable.
+/// The project has no valid name, or the file with variables, which may set it, is unreadable.
 pub fn compose_job_name(input: ComposeInput<'_>) -> Result<String, InvalidJob> {
-    let file = yaml::parse(input.text).map_err(one_problem)?;
     let report = ComposeReport::default();
     let variables = variables::of_project(input, &report);
     if project::given_name(input, input.environment).is_none() {
         report.finish()?;
     }
-    project::name(input, &file, &variables).map_err(one_problem)
+    project::name(input, &variables).map_err(one_problem)
 }
 
 /// Returns the path of the variable with the secrets of a service.

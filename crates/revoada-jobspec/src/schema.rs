@@ -45,6 +45,9 @@ pub(crate) enum JobFieldKind {
 /// Stands for the label of a block.
 pub(crate) const LABEL: &str = "(label)";
 
+/// The default of a field that Nomad does not have, and that a job has only if it sets it.
+pub(crate) const ABSENT: &str = "(absent)";
+
 const INTEGER_MAX: i64 = i32::MAX as i64;
 const COUNT: JobFieldKind = Integer(0, INTEGER_MAX);
 const SIGNED: JobFieldKind = Integer(-INTEGER_MAX, INTEGER_MAX);
@@ -244,6 +247,8 @@ const PORT: BlockSchema = &[
     field("Value", "static", Integer(0, 65_535), ""),
     field("To", "to", Integer(-1, 65_535), ""),
     field("HostNetwork", "host_network", Text, "default"),
+    field("Protocol", "", Text, ABSENT),
+    field("HostIP", "", Text, ABSENT),
 ];
 
 const SERVICE: BlockSchema = &[

@@ -433,7 +433,7 @@ pub struct ReservedResources {
 }
 
 /// A port of an allocation.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AllocatedPort {
     /// Its name.
@@ -444,6 +444,32 @@ pub struct AllocatedPort {
     pub to: u16,
     /// The node's address; `0.0.0.0` for all of them.
     pub host_ip: String,
+    /// `0.0.0.0` stands only for the addresses of IPv4.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub ipv4_only: bool,
+    /// The only protocol that it is open for; none for both.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub protocol: Option<PortProtocol>,
+}
+
+/// The transport protocol of a port.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum PortProtocol {
+    /// TCP.
+    Tcp,
+    /// UDP.
+    Udp,
+}
+
+impl PortProtocol {
+    /// Returns its name in lower case.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Tcp => "tcp",
+            Self::Udp => "udp",
+        }
+    }
 }
 
 /// The replacement of a failed allocation.

@@ -404,6 +404,11 @@ pub struct PortRequest {
     pub to: i32,
     /// The address of the node that it is on: `default` (also if empty), `loopback`, or `all` of them.
     pub host_network: String,
+    /// The only protocol that it is open for; by default both. Nomad does not have this field.
+    pub protocol: Option<crate::PortProtocol>,
+    /// Its exact address, which wins over `host_network`. Nomad does not have this field.
+    #[serde(rename = "HostIP")]
+    pub host_ip: Option<std::net::IpAddr>,
 }
 
 /// A volume that a group asks for.

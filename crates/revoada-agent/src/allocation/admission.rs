@@ -11,7 +11,8 @@ use std::time::Duration;
 use revoada_net::socket_table::port_owner;
 use revoada_net::task;
 use revoada_scheduler::{
-    Allocation, ClientStatus, DesiredStatus, META_DEPENDS_ON, NodeAssignment, PeerAllocation, WorkId,
+    AllocatedPort, Allocation, ClientStatus, DesiredStatus, META_DEPENDS_ON, NodeAssignment, PeerAllocation,
+    PortProtocol, WorkId,
 };
 use tokio::net::TcpSocket;
 use tokio::time::timeout;
@@ -51,26 +52,29 @@ fn awaited_group(of: &AllocationContext, assignment: &NodeAssignment) -> Option<
 
 /// Returns the sentence for a port of an allocation that another program holds. It blocks.
 pub(super) fn taken_port(of: &AllocationContext) -> Option<String> {
-    of.allocation.ports.iter().find_map(|port| {
-        let ip: IpAddr = port.host_ip.parse().unwrap_or(of.settings.address);
-        let address = SocketAddr::new(ip, port.value);
-        let socket = if ip.is_ipv4() {
-            TcpSocket::new_v4()
-        } else {
-            TcpSocket::new_v6()
-        }
-        .ok()?;
-        socket.set_reuseaddr(true).ok()?;
-        socket
-            .bind(address)
-            .err()
-            .filter(|error| error.kind() == std::io::ErrorKind::AddrInUse)?;
-        let holder = port_owner(address).unwrap_or_else(|| "another program".to_owned());
-        Some(format!(
-            "port {:?} ({address}) is already in use by {holder}: stop that program, or give the job another port",
-            port.label
-        ))
-    })
+    let ports = of.allocation.ports.iter();
+    ports
+        .filter(|port| port.has_protocol(PortProtocol::Tcp))
+        .find_map(|port| {
+            let ip: IpAddr = port.host_ip.parse().unwrap_or(of.settings.address);
+            let address = SocketAddr::new(ip, port.value);
+            let socket = if ip.is_ipv4() {
+                TcpSocket::new_v4()
+            } else {
+                TcpSocket::new_v6()
+            }
+            .ok()?;
+            socket.set_reuseaddr(true).ok()?;
+            socket
+                .bind(address)
+                .err()
+                .filter(|error| error.kind() == std::io::ErrorKind::AddrInUse)?;
+            let holder = port_owner(address).unwrap_or_else(|| "another program".to_owned());
+            Some(format!(
+                "port {:?} ({address}) is already in use by {holder}: stop that program, or give the job another port",
+                port.label
+            ))
+        })
 }
 
 impl AllocationRunner {
@@ -196,9 +200,9 @@ impl AllocationRunner {
         }
         self.until(&|board| board.progress.has_succeeded).await;
         let context = self.context();
-        let is_own = |value| context.allocation.ports.iter().any(|port| port.value == value);
+        let is_own = |other: &AllocatedPort| context.allocation.ports.iter().any(|port| port.collides_with(other));
         for other in self.agent.all_runners().iter().filter(|other| other.id != self.id) {
-            if other.context().allocation.ports.iter().any(|port| is_own(port.value)) {
+            if other.context().allocation.ports.iter().any(is_own) {
                 self.wait_for(other, "the port of alloc").await;
             }
         }

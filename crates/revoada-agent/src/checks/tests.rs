@@ -30,6 +30,7 @@ impl CheckedTask {
                 value: port,
                 to: 80,
                 host_ip: "0.0.0.0".into(),
+                ..AllocatedPort::default()
             }];
         });
         let (running, tasks) = watch::channel(vec![sample.running(1)]);

@@ -7,7 +7,7 @@
 use std::net::IpAddr;
 
 use revoada_core::host_port::without_brackets;
-use revoada_scheduler::{AllocatedPort, NetworkDns};
+use revoada_scheduler::{AllocatedPort, NetworkDns, PortProtocol};
 
 use super::engine::EngineClient;
 use super::options::ContainerOptions;
@@ -67,7 +67,7 @@ const SWITCHES: [(&str, &str); 5] = [
 const OTHER_OPTIONS: &str = "advertise_ipv6_address apparmor_profile args auth auth_soft_fail command container_exists_attempts \
     cpu_cfs_period cpu_hard_limit devices dns dns_options dns_search_domains dns_servers entrypoint extra_hosts force_pull \
     healthchecks hostname image image_pull_timeout logging memory_hard_limit memory_reservation mount mounts network_mode \
-    pids_limit pod port_map ports selinux_opts shm_size tmpfs volumes arch load os variant";
+    pids_limit pod port_map ports selinux_opts shm_size tmpfs volumes arch load os variant cpus";
 /// The default length of a period of the processor's limit, in microseconds.
 const CPU_PERIOD_US: u64 = 100_000;
 
@@ -86,16 +86,17 @@ impl EngineFlags {
         values.iter().for_each(|value| self.set(flag, value));
     }
 
-    /// Publishes ports for TCP and UDP.
+    /// Publishes ports, each for its protocols and on its address.
     pub fn publish(&mut self, ports: &[AllocatedPort]) {
         for port in ports {
             let address = match port.host_ip.parse() {
-                Ok(IpAddr::V4(address)) if !address.is_unspecified() => format!("{address}:"),
-                Ok(IpAddr::V6(address)) if !address.is_unspecified() => format!("[{address}]:"),
+                Ok(IpAddr::V4(address)) if port.ipv4_only || !address.is_unspecified() => format!("{address}:"),
+                Ok(IpAddr::V6(address)) => format!("[{address}]:"),
                 _ => String::new(),
             };
             let inside = if port.to == 0 { port.value } else { port.to };
-            for protocol in ["tcp", "udp"] {
+            let protocols = [PortProtocol::Tcp, PortProtocol::Udp].into_iter();
+            for protocol in protocols.filter(|it| port.has_protocol(*it)).map(PortProtocol::name) {
                 self.set("publish", &format!("{address}{}:{inside}/{protocol}", port.value));
             }
         }
@@ -378,7 +379,18 @@ fn limit_flags(task: &TaskContext, engine: &EngineClient, flags: &mut EngineFlag
     if !engine.limits("cpu") || cpu_mhz == 0 {
         return Ok(());
     }
-    flags.set("cpu-shares", &cpu_mhz.clamp(2, 262_144).to_string());
+    // As with Docker Compose, the services of a Compose file have the weight of any other container.
+    if !task.of.has_group_names() {
+        flags.set("cpu-shares", &cpu_mhz.clamp(2, 262_144).to_string());
+    }
+    if let Some(cpus) = options.text("cpus")? {
+        let cpus = cpus.parse::<f64>().ok().filter(|cpus| *cpus > 0.0 && cpus.is_finite());
+        let quota_us = cpus.ok_or("the option \"cpus\" must be a number above 0")? * CPU_PERIOD_US as f64;
+        // Docker refuses `--cpus` above the machine's number of cores.
+        flags.set("cpu-period", &CPU_PERIOD_US.to_string());
+        flags.set("cpu-quota", &(quota_us.round() as u64).max(1_000).to_string());
+        return Ok(());
+    }
     let attribute = |name: &str| task.node_values.get(name)?.parse::<u64>().ok();
     let core_mhz = attribute("attr.cpu.totalcompute").and_then(|all| all.checked_div(attribute("attr.cpu.numcores")?));
     if options.flag("cpu_hard_limit")?

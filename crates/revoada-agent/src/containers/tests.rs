@@ -207,6 +207,7 @@ fn http_port(value: u16) -> AllocatedPort {
         value,
         to: 80,
         host_ip: "127.0.0.1".to_owned(),
+        ..AllocatedPort::default()
     }
 }
 

@@ -38,7 +38,7 @@ struct JobFile {
     path: PathBuf,
     /// None for a folder.
     content: Option<Vec<u8>>,
-    is_executable: bool,
+    mode: u32,
 }
 
 /// The options `subpath` and `files` of a mounted volume.
@@ -70,7 +70,7 @@ impl VolumeContent {
             files.push(JobFile {
                 path: subpath.join(path).components().collect(),
                 content: (!file.flag("folder")?).then_some(content),
-                is_executable: file.flag("executable")?,
+                mode: file.number("mode")?.map_or(0o644, |mode| (mode & 0o777) as u32),
             });
         }
         Ok(Self { subpath, files })
@@ -144,13 +144,13 @@ impl JobFile {
         };
         let (last, wanted) = (written.get(&self.path), digest(content));
         let folder = open_folder(volume, parent, last.is_none())?;
-        let mode = if self.is_executable { 0o755 } else { 0o644 };
+        let mode = self.mode;
         match read(&folder, name).map(|found| digest(&found)) {
             // A database with a journal has changed, even if its own file has not.
             Ok(found) if found != wanted && has_journal(&folder, name) => return Ok(false),
             Ok(found) if found == wanted || Some(&found) == last => {
                 let old = folder.place(name.as_ref())?.stat()?;
-                let keeps_mode = (old.st_mode & 0o100 != 0) == self.is_executable;
+                let keeps_mode = old.st_mode & 0o100 == mode & 0o100;
                 if found != wanted || (!keeps_mode && last.is_some()) {
                     put(
                         &folder,

@@ -136,7 +136,7 @@ tests! {
         let script = "echo $A $NOMAD_META_MY_KEY $NOMAD_ALLOC_NAME ${NOMAD_PORT_a-b} $NOMAD_HOST_PORT_a_b ${unknown}.$CARGO
             ls /proc/self/fd | xargs; grep -E 'Sig(Blk|Ign)' /proc/self/status | grep -c '[1-9]'; setsid sleep 100 & echo $!";
         let fields = json!({"Env": {"A": "${meta.rack}/${attr.kernel.name}"}, "Meta": {"my-key": "${node.unique.name}"}});
-        let port = AllocatedPort { label: "a-b".to_owned(), value: 0, to: 80, host_ip: "127.0.0.1".to_owned() };
+        let port = AllocatedPort { label: "a-b".to_owned(), value: 0, to: 80, host_ip: "127.0.0.1".to_owned(), ..Default::default() };
         let id = bench.run_with("batch", json!({"Tasks": [task("t", script, fields)]}), |new| new.ports = vec![port]);
         let state = bench.ends(id, Complete).await;
         assert_eq!(kinds(&state, "t"), ["Received", "Task Setup", "Started", "Terminated"]);

@@ -4,7 +4,7 @@ use revoada_core::go_syntax::{SECOND_NS, parse_duration_ns};
 use serde_json::{Map, Value, json};
 
 use super::{InvalidJob, JobTarget, is_zero, items, text};
-use crate::schema::{BlockSchema, JOB, JobField, JobFieldKind, UPDATE};
+use crate::schema::{ABSENT, BlockSchema, JOB, JobField, JobFieldKind, UPDATE};
 
 /// The longest id or name of a job, a group, a task or a service. Default names repeat them.
 const NAME_BYTES_MAX: usize = 256;
@@ -266,6 +266,9 @@ fn fill(block: &mut Value, schema: BlockSchema) {
             .get_mut(field.json)
             .map(Value::take)
             .filter(|value| !value.is_null());
+        if given.is_none() && field.default == ABSENT {
+            continue;
+        }
         let mut value = given.unwrap_or_else(|| default_of(field));
         match (field.kind, &mut value) {
             (JobFieldKind::Block(inner), value @ Value::Object(_)) => fill(value, inner),

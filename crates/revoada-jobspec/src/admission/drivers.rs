@@ -28,7 +28,7 @@ const CONTAINER_OPTIONS: DriverOptions = &[
         DriverOptionKind::Text,
         "image command work_dir working_dir hostname image_pull_timeout network_mode ipc_mode pid_mode uts_mode userns_mode \
          userns cgroupns runtime isolation load mac_address ipv4_address ipv6_address static_mac volume_driver cpuset_cpus \
-         init_path apparmor_profile memory_reservation memory_swap shm_size os arch variant",
+         init_path apparmor_profile memory_reservation memory_swap shm_size os arch variant cpus",
     ),
     (
         DriverOptionKind::Flag,

@@ -18,7 +18,7 @@ const UNPRIVILEGED_PORT_MIN: u16 = 1_024;
 /// Options of containers that are harmless with any value.
 const HARMLESS_OPTIONS: &str = "command args entrypoint ports port_map labels work_dir working_dir hostname dns dns_servers \
     dns_search_domains dns_options extra_hosts auth auth_soft_fail force_pull image_pull_timeout interactive tty init \
-    readonly_rootfs cap_drop shm_size pids_limit cpu_hard_limit memory_hard_limit tmpfs healthchecks";
+    readonly_rootfs cap_drop shm_size pids_limit cpu_hard_limit memory_hard_limit tmpfs healthchecks cpus";
 
 /// Prefixes of an image's name with which podman reads the host's files or another engine.
 const IMAGE_TRANSPORTS: &str =
@@ -221,7 +221,7 @@ fn is_harmless_mount(mount: &Map<String, Value>) -> bool {
                 matches!(key, "no_copy" | "labels" | "subpath" | "files")
             }),
             "bind_options" => has_only(value, &|key, value| {
-                key == "propagation" && (value == "private" || value == "rprivate")
+                matches!(key, "files" | "chown") || key == "propagation" && (value == "private" || value == "rprivate")
             }),
             _ => false,
         })

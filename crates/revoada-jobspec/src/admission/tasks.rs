@@ -23,7 +23,9 @@ pub(super) fn check_task(task: &TaskSpec, fields: &Value, group: &TaskGroup, job
     check_resources(task, group, found);
     check_restart(&task.restart_policy, found);
     check_placement(&task.constraints, &task.affinities, &[], job, found);
-    check_signal(&task.kill_signal, found);
+    if !(matches!(&*task.driver, "docker" | "podman") && is_engine_signal(&task.kill_signal)) {
+        check_signal(&task.kill_signal, found);
+    }
     for (name, value) in &task.env {
         found.require(
             !name.is_empty() && !name.contains(['=', '\0']) && !value.contains('\0'),
@@ -162,6 +164,17 @@ fn check_resources(task: &TaskSpec, group: &TaskGroup, found: &mut JobFindings) 
         logs.disabled || needed < disk,
         format_args!("log storage ({needed} MB) must be less than requested disk capacity ({disk} MB)"),
     );
+}
+
+/// Returns true for the further signals that container engines take: numbers, and those for real time.
+fn is_engine_signal(signal: &str) -> bool {
+    let name = signal.to_uppercase();
+    let name = name.strip_prefix("SIG").unwrap_or(&name);
+    let is_number = |text: &str, most: u8| (1..=most).any(|number| number.to_string() == text);
+    is_number(signal, 64)
+        || matches!(name, "RTMIN" | "RTMAX")
+        || name.strip_prefix("RTMIN+").is_some_and(|offset| is_number(offset, 15))
+        || name.strip_prefix("RTMAX-").is_some_and(|offset| is_number(offset, 14))
 }
 
 fn check_signal(signal: &str, found: &mut JobFindings) {

@@ -538,7 +538,10 @@ fn check_networks(group: &TaskGroup, found: &mut JobFindings) {
                 port.value != 0,
                 format_args!("Static port {:?} has no number", port.label),
             );
-            if let Some(other) = numbers.insert((&port.host_network, port.value), &port.label) {
+            if let Some(other) = numbers.insert(
+                (&port.host_network, port.host_ip, port.protocol, port.value),
+                &port.label,
+            ) {
                 found.refuse(format_args!("Static port {} already reserved by {other}", port.value));
             }
         }

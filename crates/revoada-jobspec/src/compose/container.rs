@@ -5,11 +5,12 @@ use revoada_core::host_port::without_brackets;
 use revoada_scheduler::StringMap;
 use serde_json::{Map, Value, json};
 
+use super::command::words;
+use super::env_file::{EnvFile, EnvFormat};
 use super::fields::{ComposeField, ComposeSection};
-use super::files::read_file;
+use super::files::{read_file, warn_of_project_path};
 use super::ports::{self, PublishedPort};
-use super::variables::parse_env_file;
-use super::{ComposeInput, literal};
+use super::{ComposeInput, literal, shared_networks};
 
 /// Keys with one string, each with the driver's option.
 const STRING_OPTIONS: [(&str, &str); 7] = [
@@ -41,12 +42,12 @@ const FLAG_OPTIONS: [(&str, &str); 5] = [
     ("tty", "tty"),
 ];
 /// Keys without which a service still works.
-const WITHOUT_EFFECT: &str = "annotations attach blkio_config cgroup_parent cpu_count cpu_percent cpu_period cpu_quota \
+pub const WITHOUT_EFFECT: &str = "annotations attach blkio_config cgroup_parent cpu_count cpu_percent cpu_period cpu_quota \
     cpu_rt_period cpu_rt_runtime cpu_shares cpuset develop domainname mac_address mem_swappiness memswap_limit \
-    oom_kill_disable oom_score_adj storage_opt";
+    oom_kill_disable oom_score_adj pull_refresh_after storage_opt";
 /// Keys without which it does not.
-const UNSUPPORTED: &str = "cgroup credential_spec device_cgroup_rules external_links gpus isolation label_file models \
-    post_start pre_stop provider use_api_socket volumes_from";
+pub const UNSUPPORTED: &str = "cgroup credential_spec device_cgroup_rules external_links gpus isolation models \
+    post_start pre_start pre_stop provider use_api_socket volumes_from";
 /// The defaults of the specification.
 const STOP_GRACE_NS: u64 = 10 * SECOND_NS;
 const CHECK_INTERVAL_NS: u64 = 30 * SECOND_NS;
@@ -55,14 +56,14 @@ const CHECK_TIMEOUT_NS: u64 = 30 * SECOND_NS;
 const SERVICE_NAME_BYTES_MAX: usize = 63;
 
 /// Reads the ports of a service.
-pub fn published_ports(service: &ComposeSection<'_>) -> Vec<PublishedPort> {
+pub fn published_ports(service: &ComposeSection<'_>, is_upgraded: bool) -> Vec<PublishedPort> {
     // Documentation: the services of a project reach every port of each other.
     service.get("expose").texts();
     if matches!(service.get("network_mode").text(), Some("host" | "none")) {
         service.ignore("ports", " with this network_mode");
         return Vec::new();
     }
-    ports::published(&service.get("ports"))
+    ports::published(&service.get("ports"), is_upgraded)
 }
 
 /// Returns the task of a service, without its mounts and resources.
@@ -76,12 +77,13 @@ pub fn task(
     service.ignore(WITHOUT_EFFECT, "");
     service.ignore("logging", ": the node keeps and rotates the logs");
     service.refuse(UNSUPPORTED, "");
-    service.refuse("extends", ": `docker compose config` prints the file without it");
     let mut config = plain_options(service);
     add_image(service, &mut config);
     add_command(service, &mut config);
     add_host_options(service, &mut config);
-    config.insert("ports".into(), ports.iter().map(PublishedPort::label).collect());
+    add_labels(input, variables, service, &mut config);
+    refuse_local_profiles(input, service);
+    config.insert("ports".into(), ports.iter().map(|port| &*port.label).collect());
     let services = health_check(&service.get("healthcheck").section(), name, &mut config);
     config.retain(|_, value| !value.is_null() && *value != json!([]) && *value != json!([{}]));
     json!({
@@ -97,6 +99,9 @@ pub fn task(
 }
 
 fn signal_name(signal: &str) -> String {
+    if signal.bytes().all(|digit| digit.is_ascii_digit()) {
+        return signal.to_owned();
+    }
     format!("SIG{}", signal.to_ascii_uppercase().trim_start_matches("SIG"))
 }
 
@@ -127,7 +132,6 @@ fn plain_options(service: &ComposeSection<'_>) -> Map<String, Value> {
     for (key, option) in FLAG_OPTIONS {
         config.insert(option.into(), service.get(key).flag().filter(|is_on| *is_on).into());
     }
-    config.insert("labels".into(), block(&service.get("labels")));
     config.insert("shm_size".into(), service.get("shm_size").size_bytes().into());
     config.insert(
         "extra_hosts".into(),
@@ -161,9 +165,7 @@ fn add_image(service: &ComposeSection<'_>, config: &mut Map<String, Value>) {
         return build.refuse("is not supported: build and push the image, and name it in `image`");
     }
     service.ignore("build", ": nodes pull the image");
-    if image.is_set() || !service.get("extends").is_set() {
-        config.insert("image".into(), image.required().map(literal).into());
-    }
+    config.insert("image".into(), image.required().map(literal).into());
     match service.get("pull_policy").text() {
         None | Some("missing" | "if_not_present") => {}
         Some("always") => drop(config.insert("force_pull".into(), true.into())),
@@ -182,34 +184,34 @@ fn add_command(service: &ComposeSection<'_>, config: &mut Map<String, Value>) {
     config.insert("entrypoint".into(), literals(&program));
 }
 
-/// Reads a list of words, or a string that is split as a shell does, but not run by one.
-fn words(command: &ComposeField<'_>) -> Vec<String> {
-    let Some(line) = command.value.as_str() else {
-        return command.texts().into_iter().map(str::to_owned).collect();
-    };
-    split_words(line).unwrap_or_else(|| {
-        command.refuse("a quote is not closed");
-        Vec::new()
-    })
+/// Adds the labels of `label_file`, and over them those of `labels`.
+fn add_labels(
+    input: ComposeInput<'_>,
+    variables: &StringMap,
+    service: &ComposeSection<'_>,
+    config: &mut Map<String, Value>,
+) {
+    let mut labels = read_env_files(input, variables, &service.get("label_file"));
+    let own = service.get("labels").pairs().into_iter();
+    labels.extend(own.map(|(key, value)| (key.to_owned(), value.unwrap_or_default().to_owned())));
+    let labels = labels.iter().map(|(key, value)| (literal(key), literal(value).into()));
+    config.insert("labels".into(), json!([labels.collect::<Map<_, _>>()]));
 }
 
-fn split_words(line: &str) -> Option<Vec<String>> {
-    let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
-    let mut letters = line.chars();
-    while let Some(letter) = letters.next() {
-        match (letter, quote) {
-            ('\\', None | Some('"')) => word.get_or_insert_default().push(letters.next()?),
-            ('"' | '\'', None) => {
-                quote = Some(letter);
-                word.get_or_insert_default();
-            }
-            (_, Some(open)) if letter == open => quote = None,
-            (' ' | '\t' | '\r' | '\n', None) => words.extend(word.take()),
-            _ => word.get_or_insert_default().push(letter),
+/// Refuses a seccomp profile in the project's folder, which no node can open.
+fn refuse_local_profiles(input: ComposeInput<'_>, service: &ComposeSection<'_>) {
+    for option in service.get("security_opt").items() {
+        let Some(("seccomp", profile)) = option.value.as_str().and_then(|text| text.split_once(['=', ':'])) else {
+            continue;
+        };
+        if profile.starts_with('/') {
+            warn_of_project_path(input.files, &option, profile, "put the profile there on every node");
+        } else if !matches!(profile, "unconfined" | "builtin") {
+            option.refuse(format!(
+                "the nodes cannot read {profile}: put the profile on every node, and write its absolute path there"
+            ));
         }
     }
-    words.extend(word);
-    quote.is_none().then_some(words)
 }
 
 /// Reads the further keys that need host access.
@@ -218,7 +220,10 @@ fn add_host_options(service: &ComposeSection<'_>, config: &mut Map<String, Value
     match mode.text() {
         None | Some("" | "bridge" | "default") => {}
         Some(own @ ("host" | "none")) => drop(config.insert("network_mode".into(), own.into())),
-        Some(other) => mode.refuse(format!("{other:?} is not supported: use bridge, host or none")),
+        Some(other) if shared_networks::is_joining(other) => {}
+        Some(other) => mode.refuse(format!(
+            "{other:?} is not supported: use bridge, host, none or service:NAME"
+        )),
     }
     config.insert("sysctl".into(), block(&service.get("sysctls")));
     let limits = service.get("ulimits").entries();
@@ -270,27 +275,13 @@ fn device(item: &ComposeField<'_>) -> Option<Value> {
 
 /// Returns the variables of `env_file`, and over them those of `environment`.
 fn environment(input: ComposeInput<'_>, variables: &StringMap, service: &ComposeSection<'_>) -> StringMap {
-    let mut all = StringMap::new();
-    for item in service.get("env_file").items() {
-        let (path, is_required) = if item.value.is_object() {
-            let section = item.section();
-            section.refuse("format", "");
-            (
-                section.get("path").required(),
-                section.get("required").flag() != Some(false),
-            )
-        } else {
-            (item.required(), true)
-        };
-        let Some(path) = path else { continue };
-        let read = read_file(input.files, path).and_then(|bytes| match bytes {
-            Some(bytes) => parse_env_file(&bytes, variables, &mut all).map_err(|why| format!("{path}, {why}")),
-            None if is_required => Err(format!("{path} does not exist")),
-            None => Ok(()),
-        });
-        read.unwrap_or_else(|why| item.refuse(why));
-    }
-    for (key, value) in service.get("environment").pairs() {
+    let own = service.get("environment").pairs();
+    // A file can refer to the service's own variables, but those of the project win.
+    let with_value = own.iter().filter_map(|(key, value)| Some((*key, (*value)?)));
+    let mut known: StringMap = with_value.map(|(key, value)| (key.into(), value.into())).collect();
+    known.extend(variables.clone());
+    let mut all = read_env_files(input, &known, &service.get("env_file"));
+    for (key, value) in own {
         // Without a value it has that of the caller, or is not set.
         match value.or(variables.get(key).map(String::as_str)) {
             Some(value) => all.insert(key.to_owned(), value.to_owned()),
@@ -298,6 +289,34 @@ fn environment(input: ComposeInput<'_>, variables: &StringMap, service: &Compose
         };
     }
     all.into_iter().map(|(key, value)| (key, literal(&value))).collect()
+}
+
+fn read_env_files(input: ComposeInput<'_>, variables: &StringMap, list: &ComposeField<'_>) -> StringMap {
+    let mut all = StringMap::new();
+    for item in list.items() {
+        let (path, is_required, format) = if item.value.is_object() {
+            let section = item.section();
+            let raw = |text: &str| (text == "raw").then_some(EnvFormat::Raw);
+            (
+                section.get("path").required(),
+                section.get("required").flag() != Some(false),
+                section.get("format").parsed("raw", raw),
+            )
+        } else {
+            (item.required(), true, None)
+        };
+        let Some(path) = path else { continue };
+        let (files, report) = (input.files, item.report);
+        let read = read_file(files, path).and_then(|bytes| match bytes {
+            Some(bytes) => EnvFile { files, path, report }
+                .parse(&bytes, format.unwrap_or(EnvFormat::Interpolated), variables, &mut all)
+                .map_err(|why| format!("{path}, {why}")),
+            None if is_required => Err(format!("{path} does not exist")),
+            None => Ok(()),
+        });
+        read.unwrap_or_else(|why| item.refuse(why));
+    }
+    all
 }
 
 /// Returns the services of the task: one with the check as a script, if there is one.
@@ -318,6 +337,12 @@ fn health_check(check: &ComposeSection<'_>, task: &str, config: &mut Map<String,
         Some(line) => vec!["CMD-SHELL", line],
         None => test.texts(),
     };
+    if words.is_empty() && !is_disabled {
+        let timing = "interval timeout retries start_period start_interval";
+        check.ignore(timing, " without test: the check of the image is not used");
+    } else if !is_disabled {
+        check.ignore("start_interval", ": the check runs at its interval from the start");
+    }
     if is_disabled || !words.is_empty() {
         // The engine would run that of the image besides.
         config.insert("healthchecks".into(), json!([{"disable": true}]));

@@ -3,8 +3,9 @@
 use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
+use super::fields::ComposeField;
 use super::limits::{FILE_BYTES_MAX, SHIPPED_FILES_MAX};
 
 /// The content of a path.
@@ -16,11 +17,16 @@ pub enum ComposeEntry {
     File {
         /// Its content.
         bytes: Vec<u8>,
-        /// Its owner may run it.
-        executable: bool,
+        /// Its permissions, without setuid, setgid and sticky.
+        mode: u32,
     },
-    /// A folder, with the sorted names in it.
-    Folder(Vec<String>),
+    /// A folder.
+    Folder {
+        /// The names in it, sorted.
+        names: Vec<String>,
+        /// Its permissions, without setuid, setgid and sticky.
+        mode: u32,
+    },
 }
 
 /// A reader of the files around a Compose file.
@@ -30,6 +36,9 @@ pub trait ComposeFiles {
     /// # Errors
     /// It cannot be read, is too large, is neither a file nor a folder, or is a link although `follow_link` is false.
     fn read(&self, path: &str, follow_link: bool) -> io::Result<ComposeEntry>;
+
+    /// Returns the absolute path of the folder of the Compose file.
+    fn folder(&self) -> &Path;
 }
 
 /// The folder of a Compose file on this machine.
@@ -37,6 +46,10 @@ pub trait ComposeFiles {
 pub struct ComposeFolder(pub PathBuf);
 
 impl ComposeFiles for ComposeFolder {
+    fn folder(&self) -> &Path {
+        &self.0
+    }
+
     fn read(&self, path: &str, follow_link: bool) -> io::Result<ComposeEntry> {
         let path = self.0.join(path);
         let found = match if follow_link {
@@ -47,6 +60,7 @@ impl ComposeFiles for ComposeFolder {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(ComposeEntry::Missing),
             found => found?,
         };
+        let mode = found.permissions().mode() & 0o777;
         if found.is_dir() {
             let name = |entry: io::Result<fs::DirEntry>| {
                 let name = entry?.file_name().into_string();
@@ -56,7 +70,7 @@ impl ComposeFiles for ComposeFolder {
             let names = fs::read_dir(&path)?.take(SHIPPED_FILES_MAX + 1).map(name);
             let mut names = names.collect::<io::Result<Vec<_>>>()?;
             names.sort();
-            return Ok(ComposeEntry::Folder(names));
+            return Ok(ComposeEntry::Folder { names, mode });
         }
         if !found.is_file() {
             return Err(io::Error::other("it is a link, a socket or a device"));
@@ -68,8 +82,7 @@ impl ComposeFiles for ComposeFolder {
         if bytes.len() > FILE_BYTES_MAX {
             return Err(io::Error::other(format!("it has more than {FILE_BYTES_MAX} bytes")));
         }
-        let executable = found.permissions().mode() & 0o100 != 0;
-        Ok(ComposeEntry::File { bytes, executable })
+        Ok(ComposeEntry::File { bytes, mode })
     }
 }
 
@@ -78,7 +91,19 @@ pub fn read_file(files: &dyn ComposeFiles, path: &str) -> Result<Option<Vec<u8>>
     match files.read(path, true) {
         Ok(ComposeEntry::Missing) => Ok(None),
         Ok(ComposeEntry::File { bytes, .. }) => Ok(Some(bytes)),
-        Ok(ComposeEntry::Folder(_)) => Err(format!("{path} is a folder")),
+        Ok(ComposeEntry::Folder { .. }) => Err(format!("{path} is a folder")),
         Err(error) => Err(format!("cannot read {path}: {error}")),
+    }
+}
+
+/// Warns of an absolute path inside the project's folder, which `docker compose config` and `${PWD}` make of a relative one.
+/// It stays a path of the node, because a project that is applied on a node may have its data there.
+pub fn warn_of_project_path(files: &dyn ComposeFiles, field: &ComposeField<'_>, path: &str, remedy: &str) {
+    let (folder, real) = (files.folder(), fs::canonicalize(path));
+    let is_inside = Path::new(path).starts_with(folder) || real.is_ok_and(|real| real.starts_with(folder));
+    if is_inside && folder.parent().is_some() {
+        field.warn(format!(
+            "{path} is absolute, so it is a path of the node, and is not copied from the project's folder; {remedy}"
+        ));
     }
 }

@@ -10,10 +10,10 @@ use super::ComposeCluster;
 
 /// A path relative to the folder of a Compose file, without `.`, and with `..` only at its start.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct RelativePath(Vec<String>);
+pub struct RelativePath(Vec<String>);
 
 impl RelativePath {
-    fn new(path: &str) -> Self {
+    pub fn new(path: &str) -> Self {
         let mut names: Vec<String> = Vec::new();
         for name in path.split('/').filter(|name| !matches!(*name, "" | ".")) {
             if name == ".." && names.last().is_some_and(|last| last != "..") {
@@ -109,7 +109,7 @@ impl<'a> RelativeFolders<'a> {
         // A volume may be named after a spelling such as `./a/../b`.
         let (path, own) = (RelativePath::new(source), self.volume_at(source, String::new()));
         let shared_root = self.shared_root(&path);
-        if !self.cluster.fills_volumes {
+        if !self.cluster.is_upgraded {
             // Files for mere readers are of more use than a volume that nothing can fill.
             let is_written = shared_root.is_some() || self.mounts.contains(&(path, true));
             return (is_empty || (own.exists && is_written)).then_some(own);
@@ -126,7 +126,7 @@ impl<'a> RelativeFolders<'a> {
     pub fn separation(&self, source: &str, volume: Option<&FolderVolume>) -> Option<String> {
         let path = RelativePath::new(source);
         let root = self.shared_root(&path)?;
-        if !self.cluster.fills_volumes {
+        if !self.cluster.is_upgraded {
             let paths = self.mounts.iter().map(|(inner, _)| inner.to_string());
             let paths: BTreeSet<String> = paths
                 .filter(|inner| root.way_to(&RelativePath::new(inner)).is_some())

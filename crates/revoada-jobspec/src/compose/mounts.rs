@@ -13,10 +13,12 @@ use revoada_scheduler::StringMap;
 use revoada_scheduler::limits::VARIABLE_BYTES_MAX;
 use serde_json::{Value, json};
 
+use super::copies::{BinaryFiles, BindCopy, ShippedEntry, literal_template, template};
 use super::fields::{ComposeField, ComposeSection};
-use super::files::{ComposeEntry, read_file};
+use super::files::{ComposeEntry, read_file, warn_of_project_path};
 use super::folders::{FolderVolume, RelativeFolders, volume_of_path};
 use super::limits::{DEPTH_MAX, SHIPPED_BYTES_MAX, SHIPPED_FILES_MAX};
+use super::modes::{is_private, mode, readable_by_all};
 use super::{ComposeInput, literal};
 
 /// Files that only keep an empty folder in a repository.
@@ -34,13 +36,20 @@ pub struct ProjectStorage<'a> {
     folders: RelativeFolders<'a>,
     configs: ComposeField<'a>,
     secrets: ComposeField<'a>,
+    binary_files: BinaryFiles,
     shipped_bytes: usize,
     shipped_files: usize,
 }
 
 impl<'a> ProjectStorage<'a> {
     /// Reads the definitions at the top of a file.
-    pub fn new(input: ComposeInput<'a>, project: &'a str, variables: &'a StringMap, top: &ComposeSection<'a>) -> Self {
+    pub fn new(
+        input: ComposeInput<'a>,
+        project: &'a str,
+        variables: &'a StringMap,
+        binary_files: BinaryFiles,
+        top: &ComposeSection<'a>,
+    ) -> Self {
         let volumes = top.get("volumes").entries().into_iter();
         Self {
             input,
@@ -52,6 +61,7 @@ impl<'a> ProjectStorage<'a> {
             folders: RelativeFolders::new(project, input.cluster),
             configs: top.get("configs"),
             secrets: top.get("secrets"),
+            binary_files,
             shipped_bytes: 0,
             shipped_files: 0,
         }
@@ -65,6 +75,9 @@ impl<'a> ProjectStorage<'a> {
             } else {
                 MountEntry::short(&item)
             };
+            if let Some(entry) = &entry {
+                entry.warn_of_unused_options(&item);
+            }
             entry.map(|entry| ListedMount { item, entry })
         };
         let mut mounts: Vec<_> = service.get("volumes").items().into_iter().filter_map(read).collect();
@@ -89,55 +102,61 @@ impl<'a> ProjectStorage<'a> {
         mounts
     }
 
-    /// Passes each file and each empty folder at or below `source` to `take`, with its path here and its path below `source`.
-    /// `take` returns the bytes that it has added to the job.
+    /// Passes each file and each folder at or below `source` to `take`, which returns false if it leaves that out of the job.
     fn ship(
         &mut self,
         source: &str,
         below: &str,
-        found: ComposeEntry,
-        take: &mut dyn FnMut(&str, &str, ComposeEntry) -> usize,
+        found: &ComposeEntry,
+        take: &mut dyn FnMut(ShippedEntry<'_>) -> bool,
     ) -> Result<(), String> {
+        let is_taken = take(ShippedEntry { source, below, found });
         match found {
-            ComposeEntry::Missing => Ok(()),
-            ComposeEntry::Folder(_) if below.matches('/').count() >= DEPTH_MAX => {
+            ComposeEntry::File { bytes, .. } if is_taken => self.spend(bytes.len()),
+            ComposeEntry::Missing | ComposeEntry::File { .. } => Ok(()),
+            ComposeEntry::Folder { .. } if below.matches('/').count() >= DEPTH_MAX => {
                 Err(format!("{source} is more than {DEPTH_MAX} folders deep"))
             }
-            ComposeEntry::Folder(names) if !names.is_empty() => {
+            ComposeEntry::Folder { names, .. } => {
                 self.spend(0)?;
                 for name in names {
                     let source = format!("{}/{name}", source.trim_end_matches('/'));
                     let found = self.input.files.read(&source, false);
                     let found = found.map_err(|error| format!("cannot put {source} into the job: {error}"))?;
-                    self.ship(&source, &format!("{below}/{name}"), found, take)?;
+                    self.ship(&source, &format!("{below}/{name}"), &found, take)?;
                 }
                 Ok(())
             }
-            // A file that is left out does not count.
-            found => match (matches!(found, ComposeEntry::Folder(_)), take(source, below, found)) {
-                (false, 0) => Ok(()),
-                (_, bytes) => self.spend(bytes),
-            },
         }
     }
 
     /// Returns the volume option `files` with the content of a folder. After an error, nothing counts against the limits.
-    fn files_of(&mut self, source: &str, found: ComposeEntry) -> Result<Vec<Value>, String> {
+    fn files_of(&mut self, item: &ComposeField<'_>, source: &str, found: &ComposeEntry) -> Result<Vec<Value>, String> {
         let (mut files, spent) = (Vec::new(), (self.shipped_bytes, self.shipped_files));
-        let shipped = self.ship(source, "", found, &mut |_, below, found| {
-            let path = literal(below.trim_start_matches('/'));
-            let file = match found {
-                ComposeEntry::File { bytes, executable } => {
-                    json!({"path": path, "base64": BASE64.encode(bytes), "executable": executable})
+        let mut private = None;
+        let shipped = self.ship(source, "", found, &mut |entry| {
+            let path = literal(entry.below.trim_start_matches('/'));
+            match entry.found {
+                ComposeEntry::File { bytes, mode } => {
+                    if is_private(*mode) {
+                        private.get_or_insert_with(|| entry.source.to_owned());
+                    }
+                    files.push(json!({"path": path, "base64": BASE64.encode(bytes), "mode": readable_by_all(*mode)}));
                 }
-                _ => json!({"path": path, "folder": true}),
-            };
-            let bytes = file.to_string().len();
-            files.push(file);
-            bytes
+                ComposeEntry::Folder { names, .. } if names.is_empty() => {
+                    files.push(json!({"path": path, "folder": true}));
+                }
+                _ => {}
+            }
+            true
         });
         if shipped.is_err() {
             (self.shipped_bytes, self.shipped_files) = spent;
+        } else if let Some(private) = private {
+            item.warn(format!(
+                "the mode of {private} becomes readable by all, because services with different users may share its \
+                 volume; mount the file by itself to keep its mode"
+            ));
         }
         shipped.map(|()| files)
     }
@@ -238,6 +257,24 @@ impl<'a> MountEntry<'a> {
         self.kind == "bind" && !self.source.is_empty() && !self.source.starts_with(['/', '~'])
     }
 
+    /// Warns of the options that belong to another kind of mount.
+    fn warn_of_unused_options(&self, item: &ComposeField<'_>) {
+        let is_of_node = self.kind == "bind" && !self.is_relative();
+        // Copies and volumes are private, and SELinux lets containers use them.
+        let is_unused = |option: &&&str| !is_of_node && !matches!(**option, "z" | "Z" | "private" | "rprivate");
+        for option in self.options.iter().filter(is_unused) {
+            item.warn(format!(
+                "the propagation {option} has no effect: it applies only to a path of the node"
+            ));
+        }
+        if self.no_copy && self.kind != "volume" {
+            item.warn("nocopy has no effect: it applies only to a volume");
+        }
+        if self.kind != "tmpfs" && (self.tmpfs_bytes.is_some() || self.tmpfs_mode.is_some()) {
+            item.child("tmpfs").warn("has no effect: the type is not tmpfs");
+        }
+    }
+
     /// Reads `[SOURCE:]TARGET[:OPTIONS]`.
     fn short(item: &ComposeField<'a>) -> Option<Self> {
         let (source, target, options) = match item.required()?.splitn(3, ':').collect::<Vec<_>>()[..] {
@@ -300,15 +337,6 @@ impl<'a> MountEntry<'a> {
         };
         kind.and(target).map(|_| entry)
     }
-}
-
-fn mode(field: &ComposeField<'_>) -> Option<u32> {
-    let octal = |text: &str| {
-        u32::from_str_radix(text.trim_start_matches("0o"), 8)
-            .ok()
-            .filter(|mode| *mode <= 0o7777)
-    };
-    field.parsed("a mode in octal, such as 0440", octal)
 }
 
 /// The mounts of a service, and the files behind them.
@@ -385,6 +413,10 @@ impl ServiceMounts {
         if !target.starts_with('/') {
             return Err(format!("the target {target:?} is not an absolute path"));
         }
+        if entry.kind == "bind" && source.starts_with('/') {
+            let remedy = "write a relative path to send its files with the job";
+            warn_of_project_path(storage.input.files, item, source, remedy);
+        }
         match entry.kind {
             "tmpfs" => self.mounts.push(tmpfs_mount(entry)),
             "volume" => {
@@ -430,7 +462,7 @@ impl ServiceMounts {
         let found = found.map_err(|error| format!("cannot put {source} into the job: {error}"))?;
         let is_empty = match &found {
             ComposeEntry::Missing => true,
-            ComposeEntry::Folder(names) => names.iter().all(|name| PLACEHOLDERS.contains(&name.as_str())),
+            ComposeEntry::Folder { names, .. } => names.iter().all(|name| PLACEHOLDERS.contains(&name.as_str())),
             ComposeEntry::File { .. } => false,
         };
         if !matches!(found, ComposeEntry::File { .. }) {
@@ -451,27 +483,16 @@ impl ServiceMounts {
                  or use a named volume"
             ));
         }
-        let (copy, before) = (format!("local/mount-{}", self.mounts.len()), self.templates.len());
-        storage.ship(source, "", found, &mut |source, below, found| {
-            let ComposeEntry::File { bytes, executable } = found else {
-                item.warn(format!("the empty folder {source} is not copied"));
-                return 0;
-            };
-            let Ok(text) = String::from_utf8(bytes) else {
-                item.warn(format!("{source} is not copied: {NOT_TEXT}"));
-                return 0;
-            };
-            let template = literal_template(&text, &format!("{copy}{below}"), if executable { 0o755 } else { 0o644 });
-            let bytes = template.to_string().len();
-            self.templates.push(template);
-            bytes
-        })?;
-        if self.templates.len() == before {
+        let place = format!("local/mount-{}", self.mounts.len());
+        let mut copy = BindCopy::new(&place, storage.binary_files, item);
+        storage.ship(source, "", &found, &mut |entry| copy.add(entry))?;
+        if !copy.has_files() {
             return Err(format!(
                 "{source} has no file that can be copied: use a named volume, or an absolute path on the nodes"
             ));
         }
-        self.mount("bind", &copy, target, read_only);
+        self.mounts.push(copy.mount(target, read_only));
+        self.templates.extend(copy.templates);
         Ok(())
     }
 
@@ -493,10 +514,10 @@ impl ServiceMounts {
         }
         item.warn(match content {
             None => format!("{source} is missing or empty, so it becomes {place}"),
-            Some(_) if !storage.input.cluster.fills_volumes => {
+            Some(_) if !storage.input.cluster.is_upgraded => {
                 format!("{source} stays {place}; its files are not copied there until `revoada upgrade finish` has run")
             }
-            Some(found) => match storage.files_of(source, found) {
+            Some(found) => match storage.files_of(item, source, &found) {
                 Ok(files) => {
                     options.insert("files".to_owned(), files.into());
                     if volume.exists {
@@ -538,9 +559,9 @@ impl ServiceMounts {
         let (mut template, copy, folder) = match variable {
             None => {
                 let copy = format!("local/config-{number}");
-                let template = literal_template(&storage.content(&storage.configs.child(source))?, &copy, permissions);
-                storage.spend(template.to_string().len())?;
-                (template, copy, "")
+                let content = storage.content(&storage.configs.child(source))?;
+                storage.spend(content.len())?;
+                (literal_template(&content, &copy, permissions), copy, "")
             }
             Some(path) => {
                 let copy = format!("secrets/secret-{number}");
@@ -637,20 +658,4 @@ fn node_bind(storage: &ProjectStorage<'_>, entry: &MountEntry<'_>) -> Result<Str
         .collect();
     let bind = format!("{source}:{}:{}", entry.target, options.join(","));
     Ok(literal(bind.trim_end_matches(':')))
-}
-
-fn template(text: &str, destination: &str, mode: u32) -> Value {
-    json!({"EmbeddedTmpl": text, "DestPath": literal(destination), "Perms": format!("{mode:04o}"), "Splay": 0})
-}
-
-/// Returns a template that renders to exactly this text.
-fn literal_template(text: &str, destination: &str, mode: u32) -> Value {
-    // A template cannot be empty.
-    let mut template = template(if text.is_empty() { "{{ \"\" }}" } else { text }, destination, mode);
-    if text.contains("{{") {
-        // A text does not contain its own digest.
-        template["LeftDelim"] = format!("<{}", &blake3::hash(text.as_bytes()).to_hex()[..32]).into();
-        template["RightDelim"] = ">".into();
-    }
-    template
 }

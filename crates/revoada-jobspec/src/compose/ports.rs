@@ -1,70 +1,171 @@
 //! The published ports of a service.
 //!
-//! A port of a job is published for TCP and UDP, so two entries that differ only in their protocol become one.
+//! An entry opens one protocol on one address. A port of a Nomad job is open for TCP and UDP, so two entries that differ only
+//! in their protocol become one such port.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::ops::RangeInclusive;
 
 use revoada_core::host_port::without_brackets;
+use revoada_scheduler::PortProtocol;
 use serde_json::{Value, json};
 
 use super::fields::ComposeField;
 use super::limits::PORTS_MAX;
 
-const ALL_ADDRESSES: &str = "all";
-const LOOPBACK: &str = "loopback";
+const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
 /// A port of a container on its node.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct PublishedPort {
+    /// Its name, which is unique in its service.
+    pub label: String,
     /// Its number on the node; 0 if the scheduler draws it.
     host: u16,
     target: u16,
-    network: &'static str,
+    /// None for both.
+    protocol: Option<PortProtocol>,
+    /// None for all addresses.
+    address: Option<IpAddr>,
+    /// The cluster knows only the addresses that `HostNetwork` names.
+    is_approximate: bool,
 }
 
 impl PublishedPort {
-    /// Returns its name, which is unique in its service.
-    pub fn label(&self) -> String {
-        match self.host {
-            0 => format!("to{}", self.target),
-            host => format!("port{host}"),
+    /// Returns true if it is open on every address of another port.
+    fn has_addresses_of(&self, other: &Self) -> bool {
+        match (self.address, other.address) {
+            (None, _) => true,
+            (Some(own), Some(other)) => own == other || own.is_unspecified() && own.is_ipv4() == other.is_ipv4(),
+            (Some(_), None) => false,
         }
+    }
+
+    fn has_mapping_of(&self, other: &Self) -> bool {
+        (self.host, self.target) == (other.host, other.target)
+    }
+
+    fn includes(&self, other: &Self) -> bool {
+        self.has_mapping_of(other) && self.protocol == other.protocol && self.has_addresses_of(other)
+    }
+
+    fn collides_with(&self, other: &Self) -> bool {
+        let overlaps = self.is_approximate || self.has_addresses_of(other) || other.has_addresses_of(self);
+        self.host != 0 && (self.host, self.protocol) == (other.host, other.protocol) && overlaps
+    }
+
+    /// Returns its address, if only some node has that.
+    fn own_address(&self) -> Option<IpAddr> {
+        self.address
+            .filter(|address| !address.is_unspecified() && !address.is_loopback())
+    }
+
+    fn request(&self) -> Value {
+        let network = match self.address {
+            Some(address) if address.is_loopback() => "loopback",
+            Some(address) if !address.is_unspecified() => "default",
+            _ => "all",
+        };
+        let mut request = json!({"Label": self.label, "Value": self.host, "To": self.target, "HostNetwork": network});
+        if let Some(protocol) = self.protocol {
+            request["Protocol"] = protocol.name().into();
+        }
+        if let Some(address) = self.address.filter(|ip| *ip != LOOPBACK && !self.is_approximate) {
+            request["HostIP"] = address.to_string().into();
+        }
+        request
     }
 }
 
-/// Returns the network of a group with these ports.
-pub fn network(ports: &[PublishedPort]) -> Value {
+/// Gives a group these ports. Unless it runs on every node, it prefers the node whose address they name.
+pub fn add_to(group: &mut Value, ports: &[PublishedPort], is_global: bool) {
+    if ports.is_empty() {
+        return;
+    }
     let requests = |is_dynamic: bool| -> Vec<Value> {
-        let request = |port: &PublishedPort| json!({"Label": port.label(), "Value": port.host, "To": port.target, "HostNetwork": port.network});
-        ports
-            .iter()
-            .filter(|port| (port.host == 0) == is_dynamic)
-            .map(request)
-            .collect()
+        let selected = ports.iter().filter(|port| (port.host == 0) == is_dynamic);
+        selected.map(PublishedPort::request).collect()
     };
-    json!({"ReservedPorts": requests(false), "DynamicPorts": requests(true)})
+    group["Networks"] = json!([{"ReservedPorts": requests(false), "DynamicPorts": requests(true)}]);
+    let mut exact = ports.iter().filter(|port| !port.is_approximate && !is_global);
+    if let Some(address) = exact.find_map(PublishedPort::own_address) {
+        let attribute = "${attr.unique.network.ip-address}";
+        group["Affinities"] = json!([{"LTarget": attribute, "RTarget": address.to_string(), "Weight": 100}]);
+    }
 }
 
-/// Reads `ports`.
-pub fn published(ports: &ComposeField<'_>) -> Vec<PublishedPort> {
+/// Reads `ports`. See [`super::ComposeCluster::is_upgraded`].
+pub fn published(ports: &ComposeField<'_>, is_upgraded: bool) -> Vec<PublishedPort> {
     let mut all: Vec<PublishedPort> = Vec::new();
+    let until = " until `revoada upgrade finish` has run";
     for item in ports.items() {
-        for port in entry(&item).unwrap_or_default() {
-            match all.iter_mut().find(|other| other.label() == port.label()) {
-                None => all.push(port),
-                Some(other) if other.target != port.target => item.refuse(format!(
-                    "the port {} is already mapped to {}; TCP and UDP cannot map to different ports",
-                    port.host, other.target
+        for mut port in entry(&item).unwrap_or_default() {
+            if !is_upgraded {
+                ports.warn(format!("each port is open for both TCP and UDP{until}"));
+                (port.protocol, port.is_approximate) = (None, true);
+            }
+            match port.own_address() {
+                Some(address) if is_upgraded => item.warn(format!(
+                    "the service can start only on a node with the address {address}; a placement constraint keeps it there"
                 )),
-                Some(other) if other.network != port.network => other.network = ALL_ADDRESSES,
-                Some(_) => {}
+                Some(address) => item.warn(format!(
+                    "the port is published on the address of its node, instead of {address},{until}"
+                )),
+                None => {}
+            }
+            // An older cluster cannot tell the protocols apart, so a wider address must not replace a narrower one.
+            let replaces = |wide: &PublishedPort, narrow: &PublishedPort| {
+                wide.includes(narrow) && (is_upgraded || wide.address == narrow.address)
+            };
+            if all.iter().any(|other| replaces(other, &port)) {
+                continue;
+            }
+            all.retain(|other| !replaces(&port, other));
+            match all.iter().find(|other| other.collides_with(&port)) {
+                Some(other) => item.refuse(format!(
+                    "the port {} is already mapped to {}{}",
+                    port.host,
+                    other.target,
+                    if is_upgraded {
+                        ""
+                    } else {
+                        ", and has only one mapping until `revoada upgrade finish` has run"
+                    }
+                )),
+                None => all.push(port),
             }
         }
-        if all.len() > PORTS_MAX {
-            ports.refuse(too_many());
+        // Each port may be listed once for each protocol.
+        if all.len() > 2 * PORTS_MAX {
             break;
         }
+    }
+    let all = labelled(all);
+    if all.len() > PORTS_MAX {
+        ports.refuse(too_many());
+    }
+    all
+}
+
+/// Joins the ports that differ only in their protocol, and names all.
+fn labelled(ports: Vec<PublishedPort>) -> Vec<PublishedPort> {
+    let mut all: Vec<PublishedPort> = Vec::new();
+    for mut port in ports {
+        let is_twin = |other: &&mut PublishedPort| other.has_mapping_of(&port) && other.address == port.address;
+        if let Some(twin) = all.iter_mut().find(is_twin) {
+            twin.protocol = None;
+            continue;
+        }
+        let name = match port.host {
+            0 => format!("to{}", port.target),
+            host => format!("port{host}"),
+        };
+        let is_namesake = |other: &&PublishedPort| other.label.split('_').next() == Some(&name);
+        port.label = match all.iter().filter(is_namesake).count() {
+            0 => name,
+            earlier => format!("{name}_{}", earlier + 1),
+        };
+        all.push(port);
     }
     all
 }
@@ -106,13 +207,8 @@ fn short_form(text: &str) -> PortEntry<'_> {
 fn long_form<'a>(item: &ComposeField<'a>) -> Option<PortEntry<'a>> {
     let section = item.section();
     let text = |key| section.get(key).text().unwrap_or_default();
-    // These two are documentation.
-    let _ = (text("name"), text("app_protocol"));
-    if text("mode") == "ingress" {
-        section
-            .get("mode")
-            .warn("the port is published only on the nodes that run the service");
-    }
+    // Two of these are documentation, and `mode` matters only to Swarm.
+    let _ = (text("name"), text("app_protocol"), text("mode"));
     Some(PortEntry {
         address: text("host_ip"),
         host: text("published"),
@@ -122,14 +218,23 @@ fn long_form<'a>(item: &ComposeField<'a>) -> Option<PortEntry<'a>> {
 }
 
 fn expand(item: &ComposeField<'_>, entry: &PortEntry<'_>) -> Result<Vec<PublishedPort>, String> {
-    if !matches!(&*entry.protocol.to_ascii_lowercase(), "" | "tcp" | "udp") {
-        return Err(format!("the protocol {:?} is not supported", entry.protocol));
-    }
-    let (targets, network) = (range(entry.target)?, host_network(item, entry.address)?);
+    let protocol = match &*entry.protocol.to_ascii_lowercase() {
+        "" | "tcp" => PortProtocol::Tcp,
+        "udp" => PortProtocol::Udp,
+        _ => return Err(format!("the protocol {:?} is not supported", entry.protocol)),
+    };
+    let (targets, address) = (range(entry.target)?, address(entry.address)?);
     if targets.len() > PORTS_MAX {
         return Err(too_many());
     }
-    let port = |(host, target)| PublishedPort { host, target, network };
+    let port = |(host, target)| PublishedPort {
+        label: String::new(),
+        host,
+        target,
+        protocol: Some(protocol),
+        address,
+        is_approximate: false,
+    };
     if matches!(entry.host, "" | "0") {
         return Ok(targets.map(|target| port((0, target))).collect());
     }
@@ -154,19 +259,7 @@ fn range(text: &str) -> Result<RangeInclusive<u16>, String> {
     }
 }
 
-fn host_network(item: &ComposeField<'_>, address: &str) -> Result<&'static str, String> {
-    if address.is_empty() {
-        return Ok(ALL_ADDRESSES);
-    }
-    match without_brackets(address).parse::<IpAddr>() {
-        Ok(address) if address.is_unspecified() => Ok(ALL_ADDRESSES),
-        Ok(address) if address.is_loopback() => Ok(LOOPBACK),
-        Ok(address) => {
-            item.warn(format!(
-                "the port is published on the address of its node, instead of {address}"
-            ));
-            Ok("default")
-        }
-        Err(_) => Err(format!("{address:?} is not an IP address")),
-    }
+fn address(text: &str) -> Result<Option<IpAddr>, String> {
+    let parsed = (!text.is_empty()).then(|| without_brackets(text).parse());
+    parsed.transpose().map_err(|_| format!("{text:?} is not an IP address"))
 }

@@ -4,12 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use revoada_scheduler::limits::VARIABLE_PATH_BYTES_MAX;
 use revoada_scheduler::{META_ALIASES, META_DEPENDS_ON, META_GROUP_NAMES, META_IMAGE_VOLUMES, StringMap};
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::fields::{ComposeField, ComposeSection};
+use super::copies::BinaryFiles;
+use super::fields::{ComposeField, ComposeReport, ComposeSection};
 use super::limits::SERVICES_MAX;
 use super::mounts::{ProjectStorage, ServiceMounts};
-use super::{ComposeInput, ComposeJob, DOLLAR_KEY, container, ports, scheduling, secrets_path, variables};
+use super::scheduling::{self, ServiceRole};
+use super::shared_networks::SharedNetworks;
+use super::{
+    ComposeInput, ComposeJob, ComposeModel, ComposeSource, DOLLAR_KEY, container, ports, secrets_path, swarm, variables,
+};
 
 /// The variable with the name of the project.
 pub const NAME_VARIABLE: &str = "COMPOSE_PROJECT_NAME";
@@ -21,15 +26,19 @@ pub fn given_name<'a>(input: ComposeInput<'a>, variables: &'a StringMap) -> Opti
 }
 
 /// Returns the name of the project, which is the id of its job.
-pub fn name(input: ComposeInput<'_>, file: &Value, variables: &StringMap) -> Result<String, String> {
+pub fn name(input: ComposeInput<'_>, variables: &StringMap) -> Result<String, String> {
     let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || matches!(c, '_' | '-');
-    let name = match (given_name(input, variables), file["name"].as_str()) {
+    let normalized = |name: &str| {
+        let name: String = name.to_lowercase().matches(is_allowed).collect();
+        name.trim_start_matches(['_', '-']).to_owned()
+    };
+    let written = input.sources.iter().rev().find_map(ComposeSource::project_name);
+    let name = match (given_name(input, variables), written) {
         (Some(name), _) => name.to_owned(),
-        (None, Some(name)) => variables::substitute(name, variables).map_err(|why| format!("name: {why}"))?,
-        (None, None) => {
-            let name: String = input.folder_name.to_lowercase().matches(is_allowed).collect();
-            name.trim_start_matches(['_', '-']).to_owned()
+        (None, Some(name)) => {
+            normalized(&variables::substitute(name, variables).map_err(|why| format!("name: {why}"))?)
         }
+        (None, None) => normalized(input.folder_name),
     };
     match name.starts_with(|c: char| c.is_ascii_alphanumeric()) && name.chars().all(is_allowed) {
         true => Ok(name),
@@ -50,31 +59,36 @@ fn is_host_name(name: &str) -> bool {
     name.starts_with(|c: char| c.is_ascii_alphanumeric()) && name.len() <= 253 && name.chars().all(is_allowed)
 }
 
-/// Translates a file whose variables are replaced. The result counts only if the file's report has no problems.
-pub fn translate(input: ComposeInput<'_>, name: &str, variables: &StringMap, file: &ComposeField<'_>) -> ComposeJob {
-    let top = file.section();
+/// Translates a project. The result counts only if the report has no problems.
+pub fn translate(
+    input: ComposeInput<'_>,
+    model: &ComposeModel,
+    binary_files: BinaryFiles,
+    report: &ComposeReport,
+) -> ComposeJob {
+    let (name, variables) = (model.name.as_str(), &model.variables);
+    let top = ComposeField::root(&model.tree, report).section();
     // The specification keeps `version` only for old files.
     let _ = (top.get("name"), top.get("version"));
-    top.refuse("include", ": `docker compose config` prints one file with everything");
     top.refuse("models", "");
-    let networks = top.get("networks");
-    if networks.is_set() {
-        networks.warn("has no effect: all services of the project share one network, with no fixed addresses");
-    }
+    warn_of_networks(&top.get("networks"));
     let services = top.get("services");
-    let enabled = enabled_services(input, variables, &services);
-    let relations = ServiceRelations::read(&services, &enabled);
-    let mut storage = ProjectStorage::new(input, name, variables, &top);
+    let enabled = open_services(&services, &model.enabled_services(input.profiles));
+    let is_stack = swarm::is_stack(&top.field, &enabled);
+    let networks = SharedNetworks::read(&enabled);
+    let relations = ServiceRelations::read(&services, &enabled, &networks);
+    let mut storage = ProjectStorage::new(input, name, variables, binary_files, &top);
     let volumes: Vec<_> = enabled
         .iter()
         .map(|(_, section)| storage.read_volumes(section))
         .collect();
-    let (mut groups, mut secrets, mut modes) = (Vec::new(), BTreeMap::new(), BTreeSet::new());
+    let (mut groups, mut modes) = (Vec::new(), BTreeSet::new());
+    let mut secrets = BTreeMap::<String, StringMap>::new();
     for ((service, section), volumes) in enabled.iter().zip(&volumes) {
         let group_name = group_name(service);
-        let path = secrets_path(name, &group_name);
+        let path = secrets_path(name, &self::group_name(networks.owner_of(service)));
         let mounts = ServiceMounts::read(&mut storage, section, volumes, service, &path);
-        let ports = container::published_ports(section);
+        let ports = container::published_ports(section, input.cluster.is_upgraded);
         let mut task = container::task(input, variables, section, &group_name, &ports);
         if let Some(items) = mounts.add_to(&mut task) {
             if path.len() > VARIABLE_PATH_BYTES_MAX {
@@ -83,24 +97,23 @@ pub fn translate(input: ComposeInput<'_>, name: &str, variables: &StringMap, fil
                     "need shorter names: those of the project and the service may have at most {names_max} characters together"
                 ));
             }
-            secrets.insert(path, items);
+            secrets.entry(path).or_default().extend(items);
         }
         let mut group = json!({"Name": group_name, "Meta": relations.meta(service)});
         if discards_image_volumes(section) {
             group["Meta"][META_IMAGE_VOLUMES] = "discard".into();
         }
-        if !ports.is_empty() {
-            group["Networks"] = json!([ports::network(&ports)]);
-        }
-        modes.insert(scheduling::add(
-            section,
-            relations.is_awaited(service),
-            &mut group,
-            &mut task,
-        ));
+        let role = ServiceRole {
+            is_awaited: relations.is_awaited(service),
+            is_in_stack: is_stack,
+            is_upgraded: input.cluster.is_upgraded,
+        };
+        modes.insert(scheduling::add(section, role, &mut group, &mut task));
+        ports::add_to(&mut group, &ports, modes.contains("system"));
         group["Tasks"] = json!([task]);
         groups.push(group);
     }
+    let groups = networks.join_groups(&enabled, groups);
     if modes.len() > 1 {
         services.refuse("`deploy.mode: global` must be set on all services or on none: move them to a separate file");
     }
@@ -123,21 +136,20 @@ fn discards_image_volumes(service: &ComposeSection<'_>) -> bool {
     discards == Some(true)
 }
 
-/// Returns the services without profiles, and those with an enabled one.
-fn enabled_services<'a>(
-    input: ComposeInput<'_>,
-    variables: &StringMap,
-    services: &ComposeField<'a>,
-) -> Vec<(&'a str, ComposeSection<'a>)> {
-    let mut profiles: Vec<&str> = input.profiles.iter().map(String::as_str).collect();
-    if let (true, Some(listed)) = (profiles.is_empty(), variables.get("COMPOSE_PROFILES")) {
-        profiles = listed.split(',').map(str::trim).collect();
+/// Warns of the networks, unless they are only the default one, which `docker compose config` adds.
+fn warn_of_networks(networks: &ComposeField<'_>) {
+    let is_default = |(name, network): &(&str, ComposeField<'_>)| {
+        *name == "default" && network.entries().iter().all(|(key, _)| *key == "name")
+    };
+    if !networks.entries().iter().all(is_default) {
+        networks.warn("has no effect: all services of the project share one network, with no fixed addresses");
     }
-    let mut all = services.entries();
-    all.retain(|(_, service)| {
-        let own = service.child("profiles").texts();
-        own.is_empty() || profiles.contains(&"*") || own.iter().any(|profile| profiles.contains(profile))
-    });
+}
+
+/// Returns the services with these names.
+fn open_services<'a>(services: &ComposeField<'a>, names: &[&str]) -> Vec<(&'a str, ComposeSection<'a>)> {
+    let (mut all, names) = (services.entries(), BTreeSet::from_iter(names.iter().copied()));
+    all.retain(|(name, _)| names.contains(name));
     if all.is_empty() {
         services.refuse("has no service to run; --profile NAME enables those of a profile");
     } else if all.len() > SERVICES_MAX {
@@ -149,7 +161,7 @@ fn enabled_services<'a>(
             service.refuse("a service name may contain only letters, digits, ., - and _");
         }
         let section = service.section();
-        section.get("profiles");
+        section.get("profiles").texts();
         (name, section)
     };
     all.into_iter().map(open).collect()
@@ -161,10 +173,11 @@ struct ServiceRelations<'a> {
     aliases: BTreeMap<&'a str, BTreeSet<&'a str>>,
     /// The services that each one waits for, with the conditions.
     awaited: BTreeMap<&'a str, BTreeMap<&'a str, &'static str>>,
+    networks: SharedNetworks<'a>,
 }
 
 impl<'a> ServiceRelations<'a> {
-    fn read(all: &ComposeField<'a>, enabled: &[(&'a str, ComposeSection<'a>)]) -> Self {
+    fn read(all: &ComposeField<'a>, enabled: &[(&'a str, ComposeSection<'a>)], networks: &SharedNetworks<'a>) -> Self {
         let mut relations = Self::default();
         for (name, _) in enabled {
             relations.awaited.insert(name, BTreeMap::new());
@@ -179,8 +192,35 @@ impl<'a> ServiceRelations<'a> {
             }
             relations.read_dependencies(all, name, &service.get("depends_on"));
         }
+        relations.follow_networks(all, networks);
         relations.refuse_cycles(all);
         relations
+    }
+
+    /// Gives the names and the dependencies of a service that joins a network to the owner of that network.
+    fn follow_networks(&mut self, all: &ComposeField<'a>, networks: &SharedNetworks<'a>) {
+        for (name, awaited) in std::mem::take(&mut self.awaited) {
+            let (owner, field) = (networks.owner_of(name), all.child(name).child("depends_on"));
+            if owner != name {
+                let names = self.aliases.remove(name).unwrap_or_default();
+                self.aliases.entry(owner).or_default().extend(names);
+            }
+            let of_owner = self.awaited.entry(owner).or_default();
+            for (other, condition) in awaited {
+                if condition == "completed" && networks.is_shared_by(other) {
+                    field.refuse(format!(
+                        "cannot wait for the exit of {other}, which shares its network with another service"
+                    ));
+                } else if owner == name || networks.owner_of(other) != owner {
+                    of_owner.insert(other, condition);
+                } else if (other, condition) != (owner, "started") {
+                    field.child(other).warn(format!(
+                        "has no effect: a service in the network of {owner} starts as soon as {owner} runs"
+                    ));
+                }
+            }
+        }
+        self.networks = networks.clone();
     }
 
     fn read_names(&mut self, name: &'a str, service: &ComposeSection<'a>) {
@@ -255,15 +295,17 @@ impl<'a> ServiceRelations<'a> {
     /// Removes the services that can start, one after another. Those that remain wait for each other.
     fn refuse_cycles(&self, all: &ComposeField<'_>) {
         let mut waiting: BTreeSet<&str> = self.awaited.keys().copied().collect();
-        let can_start =
-            |name: &str, waiting: &BTreeSet<&str>| self.awaited[name].keys().all(|on| !waiting.contains(on));
+        let can_start = |name: &str, waiting: &BTreeSet<&str>| {
+            let mut awaited = self.awaited[name].keys();
+            awaited.all(|on| !waiting.contains(self.networks.owner_of(on)))
+        };
         while let Some(name) = waiting.iter().copied().find(|name| can_start(name, &waiting)) {
             waiting.remove(name);
         }
         if !waiting.is_empty() {
             let names = Vec::from_iter(waiting).join(", ");
             all.refuse(format!(
-                "depends_on or links form a cycle, so these never start: {names}"
+                "depends_on, links or network_mode form a cycle, so these never start: {names}"
             ));
         }
     }
@@ -279,7 +321,7 @@ impl<'a> ServiceRelations<'a> {
         let aliases: Vec<&str> = aliases.copied().filter(|alias| *alias != group).collect();
         let awaited = self.awaited.get(service).into_iter().flatten();
         let awaited: Vec<String> = awaited
-            .map(|(on, condition)| format!("{}:{condition}", group_name(on)))
+            .map(|(on, condition)| format!("{}:{condition}", group_name(self.networks.owner_of(on))))
             .collect();
         let meta = [(META_ALIASES, aliases.join(",")), (META_DEPENDS_ON, awaited.join(","))];
         let meta = meta.into_iter().filter(|(_, value)| !value.is_empty());

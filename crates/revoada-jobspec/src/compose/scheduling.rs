@@ -18,7 +18,7 @@ const LOG_FILES: u32 = 4;
 const LOG_FILE_MB: u64 = 10;
 /// The smallest memory that a task may ask for.
 const MEMORY_MB_MIN: u64 = 10;
-/// The speed that one of `cpus` stands for.
+/// The speed that one reserved CPU stands for.
 const MHZ_PER_CPU: f64 = 2_000.0;
 /// A service is restarted this often in an interval, and then waits for the next one.
 const RESTARTS: u32 = 10;
@@ -31,9 +31,19 @@ const HEALTHY_AFTER_NS: u64 = SECOND_NS;
 /// Time for pulling images and for dependencies, beyond the time that a healthcheck allows.
 const START_LIMIT_NS: u64 = 15 * 60 * SECOND_NS;
 
-/// Completes the group and the task of a service, and returns the type of job that it needs. With `is_awaited`, another
-/// service waits for its exit.
-pub fn add(service: &ComposeSection<'_>, is_awaited: bool, group: &mut Value, task: &mut Value) -> &'static str {
+/// The facts about a service that are not in its own keys.
+#[derive(Clone, Copy)]
+pub struct ServiceRole {
+    /// Another service waits for its exit.
+    pub is_awaited: bool,
+    /// Its file is written for Swarm.
+    pub is_in_stack: bool,
+    /// See [`super::ComposeCluster::is_upgraded`].
+    pub is_upgraded: bool,
+}
+
+/// Completes the group and the task of a service, and returns the type of job that it needs.
+pub fn add(service: &ComposeSection<'_>, role: ServiceRole, group: &mut Value, task: &mut Value) -> &'static str {
     let deploy = service.get("deploy").section();
     deploy.ignore("labels endpoint_mode rollback_config", "");
     let mode = deploy.get("mode").parsed("replicated or global", |text| match text {
@@ -43,12 +53,15 @@ pub fn add(service: &ComposeSection<'_>, is_awaited: bool, group: &mut Value, ta
     });
     let mode = mode.unwrap_or("service");
     let (replicas, scale) = (deploy.get("replicas").count(), service.get("scale").count());
+    if replicas.is_some() && replicas != scale {
+        service.ignore("scale", ": deploy.replicas is set too");
+    }
     group["Count"] = replicas.or(scale).unwrap_or(1).into();
     group["EphemeralDisk"] = json!({"SizeMB": DISK_MB});
     task["LogConfig"] = json!({"MaxFiles": LOG_FILES, "MaxFileSizeMB": LOG_FILE_MB});
-    add_resources(service, &deploy.get("resources").section(), task);
+    add_resources(service, &deploy.get("resources").section(), role, task);
     add_placement(service, &deploy.get("placement").section(), group);
-    let is_limited = add_restarts(service, &deploy.get("restart_policy").section(), group);
+    let is_limited = add_restarts(service, &deploy.get("restart_policy").section(), role, group);
     if mode == "system" {
         deploy.ignore("update_config", " with mode: global");
         return mode;
@@ -57,7 +70,7 @@ pub fn add(service: &ComposeSection<'_>, is_awaited: bool, group: &mut Value, ta
         true => json!({"Attempts": 0, "Unlimited": false}),
         false => Value::Null,
     };
-    group["Update"] = match is_awaited {
+    group["Update"] = match role.is_awaited {
         // A service that exits has no deployment, which would wait for it to run.
         true => {
             deploy.ignore("update_config", ": another service waits for its exit");
@@ -69,33 +82,39 @@ pub fn add(service: &ComposeSection<'_>, is_awaited: bool, group: &mut Value, ta
     mode
 }
 
-fn add_resources(service: &ComposeSection<'_>, resources: &ComposeSection<'_>, task: &mut Value) {
+fn add_resources(service: &ComposeSection<'_>, resources: &ComposeSection<'_>, role: ServiceRole, task: &mut Value) {
     let (limits, reserved) = (
         resources.get("limits").section(),
         resources.get("reservations").section(),
     );
     reserved.refuse("devices generic_resources", "");
     let megabytes = |field: ComposeField<'_>| {
+        // Docker's spelling of "no limit".
+        if field.value == "-1" {
+            return None;
+        }
         let bytes = field.size_bytes().filter(|bytes| *bytes > 0)?;
         Some(bytes.div_ceil(1 << 20).max(MEMORY_MB_MIN))
     };
-    let megahertz = |field: ComposeField<'_>| {
+    let cpus = |field: ComposeField<'_>| {
         let parse = |text: &str| text.parse().ok().filter(|cpus: &f64| (0.0..=4_096.0).contains(cpus));
-        let cpus = field.parsed("a number of CPUs", parse).filter(|cpus| *cpus > 0.0)?;
-        Some((cpus * MHZ_PER_CPU).ceil() as u64)
+        field.parsed("a number of CPUs", parse).filter(|cpus| *cpus > 0.0)
     };
     let memory_max = megabytes(limits.get("memory")).or(megabytes(service.get("mem_limit")));
     let memory = megabytes(reserved.get("memory")).or(megabytes(service.get("mem_reservation")));
-    let cpu_max = megahertz(limits.get("cpus")).or(megahertz(service.get("cpus")));
-    let cpu = megahertz(reserved.get("cpus"));
+    let cpu_max = cpus(limits.get("cpus")).or(cpus(service.get("cpus")));
+    let mut cpu = cpus(reserved.get("cpus"));
+    match cpu_max {
+        Some(most) if role.is_upgraded => task["Config"]["cpus"] = most.to_string().into(),
+        // Older nodes can only enforce a reservation.
+        Some(_) => (cpu, task["Config"]["cpu_hard_limit"]) = (cpu_max, true.into()),
+        None => {}
+    }
     task["Resources"] = json!({
-        "CPU": cpu_max.or(cpu).unwrap_or(CPU_MHZ),
+        "CPU": cpu.map_or(CPU_MHZ, |cpus| (cpus * MHZ_PER_CPU).ceil() as u64),
         "MemoryMB": memory.unwrap_or(MEMORY_MB).min(memory_max.unwrap_or(u64::MAX)),
         "MemoryMaxMB": memory_max.map_or(json!(-1), Value::from),
     });
-    if cpu_max.is_some() {
-        task["Config"]["cpu_hard_limit"] = true.into();
-    }
     let processes = |field: ComposeField<'_>| field.parsed("a whole number", |text| text.parse::<i64>().ok());
     if let Some(most @ 1..) = processes(limits.get("pids")).or(processes(service.get("pids_limit"))) {
         task["Config"]["pids_limit"] = most.into();
@@ -108,9 +127,20 @@ fn constraint(left: &str, operand: &str, right: &str) -> Value {
 
 fn add_placement(service: &ComposeSection<'_>, placement: &ComposeSection<'_>, group: &mut Value) {
     let items = placement.get("constraints").items();
-    let form = "a comparison by == or != of node.hostname, node.id, node.trusted, node.labels.NAME, node.platform.os or \
-                node.platform.arch";
-    let mut constraints: Vec<Value> = items.iter().filter_map(|item| item.parsed(form, comparison)).collect();
+    let form = "a comparison by == or != of node.hostname, node.id, node.role, node.trusted, node.labels.NAME, \
+                node.platform.os or node.platform.arch";
+    let read = |item: &ComposeField<'_>| match item.value.as_str().map(|text| text.replace(' ', "")).as_deref() {
+        Some("node.role==manager" | "node.role!=worker") => {
+            item.warn("nodes have no roles, so the service runs on any trusted node; use node.hostname for one node");
+            comparison("node.trusted==true")
+        }
+        Some("node.role==worker" | "node.role!=manager") => {
+            item.warn("has no effect: every node is a worker");
+            None
+        }
+        _ => item.parsed(form, comparison),
+    };
+    let mut constraints: Vec<Value> = items.iter().filter_map(read).collect();
     if let Some(architecture) = service
         .get("platform")
         .text()
@@ -159,7 +189,12 @@ fn node_attribute(name: &str) -> Option<String> {
 }
 
 /// Reads `restart`, and `deploy.restart_policy`, which wins. Returns true if the number of restarts is limited.
-fn add_restarts(service: &ComposeSection<'_>, policy: &ComposeSection<'_>, group: &mut Value) -> bool {
+fn add_restarts(
+    service: &ComposeSection<'_>,
+    policy: &ComposeSection<'_>,
+    role: ServiceRole,
+    group: &mut Value,
+) -> bool {
     let form = "no, always, unless-stopped, on-failure or on-failure:N";
     let short = service.get("restart").parsed(form, |text| match text {
         "" | "no" | "false" => Some(("never", None)),
@@ -170,16 +205,20 @@ fn add_restarts(service: &ComposeSection<'_>, policy: &ComposeSection<'_>, group
     let condition = policy
         .get("condition")
         .parsed("none, on-failure or any", |text| match text {
-            "none" => Some("never"),
+            "none" | "no" => Some("never"),
             "on-failure" => Some("on-failure"),
-            "any" => Some("always"),
+            "any" | "always" | "unless-stopped" => Some("always"),
             _ => None,
         });
     policy.ignore("window", "");
     let (condition, attempts) = match policy.field.is_set() {
         true => (condition.unwrap_or("always"), policy.get("max_attempts").count()),
+        false if role.is_in_stack && !role.is_awaited => short.unwrap_or(("always", None)),
         false => short.unwrap_or(("never", None)),
     };
+    if short.is_some_and(|(other, _)| other != condition) {
+        service.ignore("restart", ": deploy.restart_policy is set too");
+    }
     let delay = policy
         .get("delay")
         .duration_ns()

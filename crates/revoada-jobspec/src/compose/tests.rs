@@ -1,4 +1,6 @@
+mod loading;
 mod mounts;
+mod values;
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
@@ -24,7 +26,8 @@ struct AdmittedCompose {
 
 impl AdmittedCompose {
     fn task(&self, service: &str) -> &TaskSpec {
-        &self.job.group(service).unwrap().tasks[0]
+        let mut tasks = self.job.task_groups.iter().flat_map(|group| &group.tasks);
+        tasks.find(|task| task.name == service).unwrap()
     }
 
     fn warns(&self, start: &str) -> bool {
@@ -48,7 +51,7 @@ impl ComposeProject {
             .map(|(key, value)| ((*key).into(), (*value).into()))
             .collect();
         let cluster = ComposeCluster {
-            fills_volumes: true,
+            is_upgraded: true,
             ..ComposeCluster::default()
         };
         Self {
@@ -58,9 +61,19 @@ impl ComposeProject {
         }
     }
 
+    /// Translates files that override each other. A line `+++` separates them.
     fn translate(&self, text: &str) -> Result<ComposeJob, InvalidJob> {
-        translate_compose(ComposeInput {
-            text,
+        self.with_input(text, |input| translate_compose(input, &load_compose(input)?))
+    }
+
+    fn with_input<T>(
+        &self,
+        text: &str,
+        read: impl FnOnce(ComposeInput<'_>) -> Result<T, InvalidJob>,
+    ) -> Result<T, InvalidJob> {
+        let sources = text.split("\n+++\n").map(|text| ComposeSource::parse("a.yaml", text));
+        read(ComposeInput {
+            sources: &sources.collect::<Result<Vec<_>, _>>()?,
             environment: &self.environment,
             files: &ComposeFolder(self.folder.path().to_owned()),
             folder_name: "My Shop",
@@ -104,7 +117,7 @@ fn a_job_has_no_name_if_the_file_that_may_set_it_is_missing() {
     let project = ComposeProject::new(&[("other.env", "COMPOSE_PROJECT_NAME=other\n")], &[]);
     let name_with = |environment: &_, env_file, project_name| {
         let input = ComposeInput {
-            text: "services: {}",
+            sources: &[],
             environment,
             files: &ComposeFolder(project.folder.path().to_owned()),
             folder_name: "shop",
@@ -253,7 +266,7 @@ fn relative_files_travel_in_the_job_as_they_are() {
         (&*page.dest_path, &*page.embedded_tmpl),
         ("local/mount-0/a/b.html", "{{ x }}")
     );
-    assert!(page.left_delim.len() > 2 && script.perms == "0755");
+    assert!(page.left_delim.len() > 2 && script.perms == "0700");
     let kinds = [0, 1, 2].map(|at| admitted.task("a").config["mount"][at]["type"].as_str().unwrap());
     assert_eq!(
         (kinds, host_options(&admitted.job)),
@@ -353,8 +366,8 @@ fn everything_that_cannot_be_translated_is_named_with_its_path() {
             "services: {a: {build: .}}".to_owned(),
             "services.a.build: is not supported",
         ),
-        ("include: [b.yaml]".to_owned(), "include: is not supported"),
-        (service("extends: b"), "services.a.extends: is not supported"),
+        ("include: [b.yaml]".to_owned(), "include[0]: b.yaml does not exist"),
+        (service("extends: b"), "services.a.extends: a.yaml has no service \"b\""),
         (service("port: 1"), "services.a.port: is an unknown key"),
         (
             service("deploy: {resources: {limits: {disk: 1}}}"),
@@ -365,7 +378,7 @@ fn everything_that_cannot_be_translated_is_named_with_its_path() {
             "services.a.ports[0]: a service can publish at most",
         ),
         (
-            service("ports: ['1:2', '1:3/udp']"),
+            service("ports: ['1:2', '1:3']"),
             "services.a.ports[1]: the port 1 is already mapped to 2",
         ),
         (service("ports: ['70000']"), "is not a port"),
@@ -377,7 +390,7 @@ fn everything_that_cannot_be_translated_is_named_with_its_path() {
         (service("command: \"'\""), "a quote is not closed"),
         (service("user: '${é'"), "has no }"),
         (service("user: '${Aé}'"), "is not a valid variable"),
-        (service("ports: !reset []"), "line 2: the tag !reset"),
+        (service("ports: !drop []"), "the tag !drop"),
         (service("image: twice"), "duplicate key"),
         (format!("a: {}{}", "[".repeat(99), "]".repeat(99)), "levels deep"),
     ] {

@@ -1,40 +1,34 @@
-//! Variables: `${…}` in the values of a Compose file, and the files `.env` and `env_file`.
+//! Variables: `${…}` in the values of a Compose file.
 
 use revoada_scheduler::StringMap;
 use serde_json::Value;
 
 use super::ComposeInput;
+use super::env_file::EnvFile;
 use super::fields::ComposeReport;
-use super::files::{ComposeEntry, read_file};
 use super::limits::{DEPTH_MAX, EXPANDED_BYTES_MAX};
 
 /// Returns the variables of a project: those of the environment, and then those of `.env`.
 pub fn of_project(input: ComposeInput<'_>, report: &ComposeReport) -> StringMap {
-    let path = input.env_file.unwrap_or(".env");
-    // Python's virtual environments are folders with that name.
-    let is_folder = || matches!(input.files.read(path, true), Ok(ComposeEntry::Folder(_)));
-    let mut variables = StringMap::new();
-    let read = match read_file(input.files, path) {
-        Ok(Some(bytes)) => parse_env_file(&bytes, input.environment, &mut variables),
-        Ok(None) if input.env_file.is_some() => Err("does not exist".to_owned()),
-        Err(why) if input.env_file.is_some() || !is_folder() => Err(why),
-        _ => Ok(()),
+    let file = EnvFile {
+        files: input.files,
+        path: input.env_file.unwrap_or(".env"),
+        report,
     };
-    if let Err(why) = read {
-        report.problem(path, why);
-    }
+    let mut variables = StringMap::new();
+    file.read_for_project(input.env_file.is_some(), input.environment, &mut variables);
     variables.extend(input.environment.clone());
     variables
 }
 
-/// Replaces the variables in all values of a file.
-pub fn substitute_all(file: &mut Value, variables: &StringMap, report: &ComposeReport) {
+/// Replaces the variables in all values of a file. Messages begin with `origin`.
+pub fn substitute_all(file: &mut Value, origin: &str, variables: &StringMap, report: &ComposeReport) {
     let lookup = |name: &str| variables.get(name).cloned();
     let mut substitution = VariableSubstitution::new(&lookup);
     for (key, value) in file.as_object_mut().into_iter().flatten() {
         // Extensions count only where an alias has copied them.
         if !key.starts_with("x-") {
-            substitution.in_tree(value, key, report);
+            substitution.in_tree(value, &format!("{origin}{key}"), report);
         }
     }
 }
@@ -44,16 +38,17 @@ pub fn substitute(text: &str, variables: &StringMap) -> Result<String, String> {
     VariableSubstitution::new(&|name| variables.get(name).cloned()).in_text(text, 0)
 }
 
-struct VariableSubstitution<'a> {
+/// The replacement of variables in the texts of one file.
+pub struct VariableSubstitution<'a> {
     lookup: &'a dyn Fn(&str) -> Option<String>,
     /// The variables that were used without a value or a default.
-    unset: Vec<String>,
+    pub unset: Vec<String>,
     /// The size of all values that were put in.
-    bytes: usize,
+    pub bytes: usize,
 }
 
 impl<'a> VariableSubstitution<'a> {
-    const fn new(lookup: &'a dyn Fn(&str) -> Option<String>) -> Self {
+    pub const fn new(lookup: &'a dyn Fn(&str) -> Option<String>) -> Self {
         let unset = Vec::new();
         Self {
             lookup,
@@ -90,7 +85,7 @@ impl<'a> VariableSubstitution<'a> {
         }
     }
 
-    fn in_text(&mut self, text: &str, depth: usize) -> Result<String, String> {
+    pub fn in_text(&mut self, text: &str, depth: usize) -> Result<String, String> {
         if depth > DEPTH_MAX {
             return Err(format!("${{…}} is nested more than {DEPTH_MAX} levels deep"));
         }
@@ -159,68 +154,4 @@ fn closing_brace(text: &str) -> Option<usize> {
         open = open + usize::from(byte == b'{') - usize::from(byte == b'}');
         open == 0
     })
-}
-
-/// Adds the lines `KEY=VALUE` of a file to `into`. Values may use the variables of `outer`, and earlier ones. An error names
-/// the line and never its text, which may be a secret.
-pub fn parse_env_file(bytes: &[u8], outer: &StringMap, into: &mut StringMap) -> Result<(), String> {
-    let text = std::str::from_utf8(bytes).map_err(|_| "the file is not UTF-8")?;
-    let (mut rest, mut spent) = (text.trim_start_matches('\u{feff}').trim_start(), 0);
-    while !rest.is_empty() {
-        let start = text.len() - rest.len();
-        let at_line = |why: &str| format!("line {}: {why}", text[..start].matches('\n').count() + 1);
-        let (line, next) = rest.split_once('\n').unwrap_or((rest, ""));
-        if line.starts_with('#') {
-            rest = next.trim_start();
-            continue;
-        }
-        let separator = line.find(['=', ':']);
-        let key = &line[..separator.unwrap_or(line.len())];
-        let key = key.strip_prefix("export ").unwrap_or(key).trim();
-        if key.is_empty() || key.contains(char::is_whitespace) {
-            return Err(at_line("is not KEY=VALUE"));
-        }
-        let (value, behind) = match separator {
-            None => (outer.get(key).cloned(), next),
-            Some(at) => {
-                let (template, behind) = env_value(&rest[at + 1..]).ok_or_else(|| at_line("a quote is not closed"))?;
-                let lookup = |name: &str| outer.get(name).or(into.get(name)).cloned();
-                let mut substitution = VariableSubstitution::new(&lookup);
-                substitution.bytes = spent;
-                let value = substitution.in_text(&template, 0).map_err(|why| at_line(&why))?;
-                spent = substitution.bytes;
-                (Some(value), behind)
-            }
-        };
-        into.extend(value.map(|value| (key.to_owned(), value)));
-        rest = behind.trim_start();
-    }
-    Ok(())
-}
-
-/// Splits a text behind its first value, which it returns without quotes and with `$$` for each literal dollar sign.
-fn env_value(text: &str) -> Option<(String, &str)> {
-    let quoted = text.trim_start_matches([' ', '\t']);
-    let Some(quote) = quoted.chars().next().filter(|first| matches!(first, '"' | '\'')) else {
-        let (line, rest) = text.split_once('\n').unwrap_or((text, ""));
-        let value = line.split_once(" #").map_or(line, |(value, _)| value);
-        return Some((value.trim().to_owned(), rest));
-    };
-    let (mut value, mut letters) = (String::new(), quoted[1..].chars());
-    loop {
-        match letters.next()? {
-            letter if letter == quote => return Some((value, letters.as_str())),
-            '$' if quote == '\'' => value.push_str("$$"),
-            '\\' if letters.as_str().starts_with(quote) => value.extend(letters.next()),
-            '\\' if quote == '"' => match letters.next()? {
-                'n' => value.push('\n'),
-                'r' => value.push('\r'),
-                't' => value.push('\t'),
-                '$' => value.push_str("$$"),
-                '\\' => value.push('\\'),
-                other => value.extend(['\\', other]),
-            },
-            letter => value.push(letter),
-        }
-    }
 }

@@ -3,37 +3,47 @@
 //! Any scalar of a Compose file may be a `${…}`, so only its key decides its type: `22:22`, `1.10` and `no` stay as they are
 //! written. Rejected: the reader of resources, which follows `kubectl` and makes numbers and booleans of them.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use serde_json::{Map, Value};
-use serde_saphyr::granit_parser::{Event, Parser, ScalarStyle, StrInput, Tag};
+use serde_json::{Map, Value, json};
+use serde_saphyr::granit_parser::{ErrorKind, Event, Parser, ScalarStyle, StrInput, Tag};
 
 use super::limits::{DEPTH_MAX, EXPANDED_BYTES_MAX, FILE_BYTES_MAX};
 
 /// The memory of a value, beside its text.
 const VALUE_BYTES: usize = size_of::<Value>();
 
-/// Parses a file with one document. An error names the line.
-pub fn parse(text: &str) -> Result<Value, String> {
+/// A value with the tag `!reset` or `!override` is read as a mapping with one of these keys, which holds the value.
+pub const RESET_MARK: &str = "\0reset";
+pub const OVERRIDE_MARK: &str = "\0override";
+/// The most comments without a blank before them. Each makes the parser start again.
+const CLOSE_COMMENTS_MAX: usize = 100;
+
+/// Parses the documents of a file. An error begins with its line and its column.
+pub fn parse(text: &str) -> Result<Vec<Value>, String> {
     if text.len() > FILE_BYTES_MAX {
         return Err(format!("the file has more than {FILE_BYTES_MAX} bytes"));
     }
-    let mut reader = ComposeYamlReader {
-        parser: Parser::new_from_str(text),
-        anchors: BTreeMap::new(),
-        bytes: 0,
-        line: 1,
-    };
-    let mut document = None;
+    let (mut text, mut repairs) = (Cow::Borrowed(text), 0);
     loop {
-        match reader.next()? {
-            Event::StreamEnd => return Ok(document.unwrap_or_default()),
-            event => match reader.node(event, 0)? {
-                Value::Null => {}
-                _ if document.is_some() => return Err(reader.refuse("a second document is not supported")),
-                value => document = Some(value),
-            },
+        let (read, close_comment) = {
+            let mut reader = ComposeYamlReader {
+                parser: Parser::new_from_str(&text),
+                anchors: BTreeMap::new(),
+                bytes: 0,
+                line: 1,
+                column: 1,
+                close_comment: None,
+            };
+            (reader.documents(), reader.close_comment)
+        };
+        // YAML forbids `"x"# comment`, and Docker Compose accepts it.
+        match close_comment.filter(|at| repairs < CLOSE_COMMENTS_MAX && text.is_char_boundary(*at)) {
+            Some(at) => text.to_mut().insert(at, ' '),
+            None => return read,
         }
+        repairs += 1;
     }
 }
 
@@ -44,22 +54,42 @@ struct ComposeYamlReader<'a> {
     /// The size of all values so far.
     bytes: usize,
     line: usize,
+    column: usize,
+    /// The offset of a comment at which the parser has stopped, because no blank is before it.
+    close_comment: Option<usize>,
 }
 
 impl<'a> ComposeYamlReader<'a> {
     fn refuse(&self, why: &str) -> String {
-        format!("line {}: {why}", self.line)
+        format!("line {}, column {}: {why}", self.line, self.column)
+    }
+
+    fn documents(&mut self) -> Result<Vec<Value>, String> {
+        let mut documents = Vec::new();
+        loop {
+            match self.next()? {
+                Event::StreamEnd => return Ok(documents),
+                event => documents.extend(Some(self.node(event, 0)?).filter(|document| !document.is_null())),
+            }
+        }
     }
 
     fn next(&mut self) -> Result<Event<'a>, String> {
         loop {
             match self.parser.next_event() {
                 Some(Ok((event, span))) if is_content(&event) => {
-                    self.line = span.start.line();
+                    (self.line, self.column) = (span.start.line(), span.start.col() + 1);
                     return Ok(event);
                 }
                 Some(Ok(_)) => {}
-                Some(Err(error)) => return Err(format!("the file is not valid YAML: {error}")),
+                Some(Err(error)) => {
+                    let at = error.marker();
+                    (self.line, self.column) = (at.line(), at.col() + 1);
+                    if matches!(error.kind(), ErrorKind::CommentNotSeparated) {
+                        self.close_comment = at.byte_offset();
+                    }
+                    return Err(self.refuse(&format!("invalid YAML: {}", error.info())));
+                }
                 None => return Ok(Event::StreamEnd),
             }
         }
@@ -77,23 +107,21 @@ impl<'a> ComposeYamlReader<'a> {
         let before = self.bytes;
         self.spend(VALUE_BYTES)?;
         self.check_depth(depth)?;
-        let (value, anchor) = match event {
+        let (mark, value, anchor) = match event {
             Event::Scalar(text, style, anchor, tag) => {
-                self.check_tag(tag.as_deref())?;
                 self.spend(text.len())?;
                 let is_null = style == ScalarStyle::Plain && matches!(&*text, "" | "~" | "null" | "Null" | "NULL");
-                (if is_null { Value::Null } else { text.into() }, anchor)
+                let value = if is_null { Value::Null } else { text.into() };
+                (self.mark_of(tag.as_deref())?, value, anchor)
             }
-            Event::SequenceStart(_, anchor, tag) => {
-                self.check_tag(tag.as_deref())?;
-                (self.sequence(depth)?, anchor)
-            }
-            Event::MappingStart(_, anchor, tag) => {
-                self.check_tag(tag.as_deref())?;
-                (self.mapping(depth)?, anchor)
-            }
+            Event::SequenceStart(_, anchor, tag) => (self.mark_of(tag.as_deref())?, self.sequence(depth)?, anchor),
+            Event::MappingStart(_, anchor, tag) => (self.mark_of(tag.as_deref())?, self.mapping(depth)?, anchor),
             Event::Alias(id) => return self.alias(id, depth),
             _ => return Err(self.refuse("a value is expected")),
+        };
+        let value = match mark {
+            Some(mark) => json!({mark: value}),
+            None => value,
         };
         if anchor != 0 {
             let bytes = self.bytes - before;
@@ -119,10 +147,13 @@ impl<'a> ComposeYamlReader<'a> {
         }
     }
 
-    fn check_tag(&self, tag: Option<&Tag>) -> Result<(), String> {
-        match tag.filter(|tag| tag.is_custom()) {
-            Some(tag) => Err(self.refuse(&format!("the tag {} is not supported", tag.original()))),
-            None => Ok(()),
+    fn mark_of(&self, tag: Option<&Tag>) -> Result<Option<&'static str>, String> {
+        let name = tag.filter(|tag| tag.is_custom()).map(|tag| tag.original().to_string());
+        match name.as_deref() {
+            None => Ok(None),
+            Some("!reset") => Ok(Some(RESET_MARK)),
+            Some("!override") => Ok(Some(OVERRIDE_MARK)),
+            Some(other) => Err(self.refuse(&format!("the tag {other} is not supported"))),
         }
     }
 

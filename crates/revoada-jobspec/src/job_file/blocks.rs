@@ -7,7 +7,7 @@ use super::evaluate::{JobFileContent, JobFileEntry};
 use super::values::{Computed, boolean, integer, list, of_map, string};
 use super::{JobFileFault, JobFileResult};
 use crate::admission::{is_zero, items};
-use crate::schema::{BlockSchema, JOB, JobField, JobFieldKind, LABEL};
+use crate::schema::{ABSENT, BlockSchema, JOB, JobField, JobFieldKind, LABEL};
 
 /// The most blocks of a job. A job with more is too large for admission.
 const BLOCKS_MAX: usize = 20_000;
@@ -102,7 +102,8 @@ impl JobBlockReader {
                 format!("the job has more than {BLOCKS_MAX} blocks"),
             ));
         }
-        let mut block: Value = schema.iter().map(|field| (field.json, Value::Null)).collect();
+        let fields = schema.iter().filter(|field| field.default != ABSENT);
+        let mut block: Value = fields.map(|field| (field.json, Value::Null)).collect();
         match (schema.iter().find(|field| field.hcl == LABEL), &labels[..]) {
             (Some(field), [label]) => block[field.json] = label.as_str().into(),
             (None, []) => {}

@@ -5,14 +5,58 @@
 
 use imbl::OrdMap;
 
-use crate::{AllocatedPort, Allocation, DesiredStatus, PortRequest, TaskGroup, WorkId, WorkState, limits};
+use crate::{
+    AllocatedPort, Allocation, DesiredStatus, PortProtocol, PortRequest, TaskGroup, WorkId, WorkState, limits,
+};
 
 const ALL_ADDRESSES: &str = "0.0.0.0";
+
+impl AllocatedPort {
+    /// Returns true if it is open for a protocol.
+    pub fn has_protocol(&self, protocol: PortProtocol) -> bool {
+        self.protocol.is_none_or(|own| own == protocol)
+    }
+
+    /// Returns true if one machine cannot open both ports.
+    pub fn collides_with(&self, other: &Self) -> bool {
+        self.value == other.value
+            && other.protocol.is_none_or(|protocol| self.has_protocol(protocol))
+            && (self.has_address(&other.host_ip) || other.has_address(&self.host_ip))
+    }
+
+    fn has_address(&self, address: &str) -> bool {
+        match self.host_ip.as_str() {
+            ALL_ADDRESSES => !(self.ipv4_only && address.contains(':')),
+            "::" => address.contains(':'),
+            own => own == address,
+        }
+    }
+}
+
+impl PortRequest {
+    /// Returns the port that it asks for on the machine with this address. A dynamic one still has the number 0.
+    pub(super) fn on(&self, address: &str) -> AllocatedPort {
+        let host_ip = match (self.host_ip, self.host_network.as_str()) {
+            (Some(exact), _) => exact.to_string(),
+            (None, "loopback") => "127.0.0.1".to_owned(),
+            (None, "all") => ALL_ADDRESSES.to_owned(),
+            (None, _) => address.to_owned(),
+        };
+        AllocatedPort {
+            label: self.label.clone(),
+            value: self.value,
+            to: u16::try_from(self.to).unwrap_or(0),
+            ipv4_only: self.host_ip.is_some() && host_ip == ALL_ADDRESSES,
+            host_ip,
+            protocol: self.protocol,
+        }
+    }
+}
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct PortHolder {
     allocation: WorkId,
-    host_ip: String,
+    port: AllocatedPort,
     is_leaving: bool,
 }
 
@@ -31,7 +75,7 @@ impl PortTable {
             if is_added {
                 holders.push(PortHolder {
                     allocation: allocation.id,
-                    host_ip: port.host_ip.clone(),
+                    port: port.clone(),
                     is_leaving: allocation.desired == DesiredStatus::Stop,
                 });
                 holders.sort();
@@ -49,12 +93,10 @@ impl PortTable {
 
     /// Returns true if a static port is taken. `counts` gets each holder, and true if it was asked to stop.
     pub fn is_taken(&self, address: &str, port: &PortRequest, counts: &dyn Fn(WorkId, bool) -> bool) -> bool {
-        let wanted = host_ip(address, port);
         let holders = self.0.get(address).and_then(|machine| machine.get(&port.value));
-        holders.into_iter().flatten().any(|holder| {
-            let overlaps = holder.host_ip == wanted || holder.host_ip == ALL_ADDRESSES || wanted == ALL_ADDRESSES;
-            overlaps && counts(holder.allocation, holder.is_leaving)
-        })
+        let mut holders = holders.into_iter().flatten();
+        holders
+            .any(|holder| holder.port.collides_with(&port.on(address)) && counts(holder.allocation, holder.is_leaving))
     }
 
     /// Returns true if the dynamic range has room for all of `ports`.
@@ -63,14 +105,6 @@ impl PortTable {
         let fits_machine =
             |machine: &OrdMap<u16, _>| fits(machine.len()) || fits(machine.range(limits::DYNAMIC_PORTS).count());
         ports.iter().all(|port| port.value != 0) || self.0.get(address).map_or(fits(0), fits_machine)
-    }
-}
-
-fn host_ip<'a>(address: &'a str, port: &PortRequest) -> &'a str {
-    match port.host_network.as_str() {
-        "loopback" => "127.0.0.1",
-        "all" => ALL_ADDRESSES,
-        _ => address,
     }
 }
 
@@ -99,10 +133,8 @@ impl WorkState {
                 value => value,
             };
             ports.push(AllocatedPort {
-                label: request.label.clone(),
                 value,
-                to: u16::try_from(request.to).unwrap_or(0),
-                host_ip: host_ip(address, request).to_owned(),
+                ..request.on(address)
             });
         }
         ports

@@ -6,7 +6,7 @@
 //! affinity, and which needs floating point.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::constraints::{NodeCondition, matches_pieces, resolve_target};
@@ -61,7 +61,7 @@ struct PropertyTally {
 #[derive(Default)]
 pub(super) struct PromisedRoom {
     amounts: BTreeMap<WorkId, ResourceAmount>,
-    ports: BTreeSet<(u16, String)>,
+    ports: BTreeMap<(u16, String), Vec<crate::AllocatedPort>>,
 }
 
 /// The conditions of one allocation, beside those of its group.
@@ -417,9 +417,12 @@ impl NodeRanking {
         let (table, address) = (&state.memory.sums.ports, &self.nodes[at].node.fingerprint.address);
         let replaced = query.replaced.map(|old| old.id);
         let counts = |holder, is_leaving: bool| promised.is_none() || !(is_leaving || replaced == Some(holder));
-        let is_promised = |port: u16| promised.is_some_and(|room| room.ports.contains(&(port, address.clone())));
+        let is_promised = |port: &PortRequest| {
+            let others = promised.and_then(|room| room.ports.get(&(port.value, address.clone())));
+            others.is_some_and(|others| others.iter().any(|other| other.collides_with(&port.on(address))))
+        };
         let is_taken =
-            |port: &PortRequest| port.value != 0 && (table.is_taken(address, port, &counts) || is_promised(port.value));
+            |port: &PortRequest| port.value != 0 && (table.is_taken(address, port, &counts) || is_promised(port));
         match self.ports.iter().position(is_taken) {
             Some(taken) => Err(NodeRejection::StaticPort(taken)),
             None if table.has_dynamic_room(address, &self.ports) => Ok(()),
@@ -557,10 +560,11 @@ impl NodeRanking {
         self.count(node.id, 1);
         let amount = promised.amounts.entry(node.id).or_default();
         *amount = amount.plus(self.amount_on(node));
-        let fixed = self.ports.iter().filter(|port| port.value != 0);
-        promised
-            .ports
-            .extend(fixed.map(|port| (port.value, node.fingerprint.address.clone())));
+        let address = &node.fingerprint.address;
+        for port in self.ports.iter().filter(|port| port.value != 0) {
+            let others = promised.ports.entry((port.value, address.clone())).or_default();
+            others.push(port.on(address));
+        }
     }
 
     /// Adds the reason of each node that does not take an allocation, in Nomad's words.

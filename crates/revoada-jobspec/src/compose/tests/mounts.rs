@@ -47,8 +47,11 @@ fn overlapping_folders_with_a_writer_are_one_volume_with_their_files() {
         "'./data/in/$${a}:/f:ro'",
     ];
     fs::create_dir(project.folder.path().join("x")).unwrap();
+    let private = fs::Permissions::from_mode(0o600);
+    fs::set_permissions(project.folder.path().join("data/in/${a}"), private).unwrap();
     let first = project.apply(&volumes);
-    let file = |path: &str| json!([{"path": literal(path), "base64": "aGk=", "executable": false}]);
+    assert!(first.warns_of("the mode of ./data/in/${a} becomes readable by all"));
+    let file = |path: &str| json!([{"path": literal(path), "base64": "aGk=", "mode": 0o644}]);
     for (service, options) in [
         ("s0", json!({"files": file("in/${a}")})),
         ("s1", json!({"subpath": "in", "files": file("${a}")})),
@@ -130,7 +133,7 @@ fn an_inner_folder_stays_in_its_volume_when_the_outer_mount_comes_or_goes() {
 #[test]
 fn a_cluster_with_older_nodes_gets_no_option_that_they_would_ignore() {
     let mut project = ComposeProject::new(&[("data/README", "hi"), ("site/a", "a")], &[]);
-    project.cluster.fills_volumes = false;
+    project.cluster.is_upgraded = false;
     project.cluster.volumes.insert(DATA.to_owned());
     let admitted = project.apply(&["'./data:/d'", "'./data/in:/d'", "'./site:/d'", "'./site:/d'"]);
     assert!(!admitted.job.text().contains("volume_options"));

@@ -10,7 +10,7 @@ use super::rig::{declare_steady, printed, succeeds};
 use crate::support::{Hosts, PATIENCE, missing, not_run, until};
 
 /// `db` and `web` both listen on port 80, and neither publishes it. `counter` writes to the volume of its image. `late`
-/// fails once, and has no `restart`.
+/// fails once, and is not restarted.
 const COMPOSE: &str = "\
 name: shop
 services:
@@ -38,6 +38,7 @@ services:
   late:
     image: localhost/bb:1
     command: sh -c 'test -e /state/tried || { touch /state/tried; exit 1; }; echo second-try'
+    restart: 'no'
 volumes: {stock: {}}
 ";
 

@@ -47,6 +47,7 @@ Examples:
   revoada apply -f web.service      a unit file, if the backend is systemd
   revoada apply -f web.nomad.hcl    a job file, if the API or backend is Nomad
   revoada apply -f compose.yaml     a Compose file, if the API is nomad
+  revoada apply -f compose.yaml -f prod.yaml   one project, merged in order
   revoada apply -f compose.yaml --dry-run      the scheduler's plan
   revoada apply -f cluster.yaml     the declaration of the cluster itself
 
@@ -93,7 +94,7 @@ pub async fn run(context: &CommandContext, arguments: &ApplyArguments) -> Comman
         }
         return declare::run(context, file, *dry_run, *yes).await;
     }
-    let mut documents = files::manifests(files, namespace.as_deref())?;
+    let mut documents = files::manifests(files, namespace.as_deref(), &arguments.compose)?;
     if let Some(warning) = arguments.compose.unused().filter(|_| documents.compose.is_empty()) {
         context.out.warn(&warning);
     }

@@ -188,7 +188,8 @@ async fn targets_in_files(
     arguments: &DeleteArguments,
 ) -> Result<Vec<DeletionTarget>, CliError> {
     let namespace = arguments.namespace.as_deref();
-    let files::InputDocuments { mut resources, compose } = files::manifests(&arguments.files, namespace)?;
+    let files::InputDocuments { mut resources, compose } =
+        files::manifests(&arguments.files, namespace, &arguments.compose)?;
     if let Some(warning) = arguments.compose.unused().filter(|_| compose.is_empty()) {
         context.out.warn(&warning);
     }
@@ -207,7 +208,7 @@ async fn targets_in_files(
             hint: None,
         });
     }
-    for files::ComposeInputFile { position, document } in compose.iter().rev() {
+    for files::ComposeInputFile { position, document, .. } in compose.iter().rev() {
         if !has_jobs {
             return Err(document.unserved());
         }

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Read as _};
+use std::os::fd::AsFd as _;
+use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Path, PathBuf};
 
 use clap::builder::{PathBufValueParser, TypedValueParser};
@@ -15,13 +17,16 @@ use revoada_core::resource::{ManifestError, Resource, ResourceFormat, decode_tex
 use revoada_jobspec::compose::is_compose_file;
 use serde_json::Value;
 
-use super::job::input::ComposeDocument;
+use super::job::compose_document::ComposeDocument;
+use super::job::input::ComposeArguments;
 use super::recognize::{InputFile, foreign_yaml, is_in_folder, recognize};
 use crate::connect::CommandContext;
 use crate::failure::CliError;
 
-/// The largest input, in bytes: so that a device that never ends is refused and does not fill the memory.
+/// The largest file or pipe, in bytes.
 const INPUT_BYTES_MAX: u64 = 1 << 30;
+/// The most bytes that are read from a terminal or another device, which may never end.
+const DEVICE_BYTES_MAX: u64 = 16 << 20;
 
 /// The content of inputs that can be read only once: stdin, and pipes by their paths.
 static READ_ONCE: Mutex<BTreeMap<PathBuf, Vec<u8>>> = Mutex::new(BTreeMap::new());
@@ -45,18 +50,27 @@ pub fn read(path: &Path) -> Result<Vec<u8>, CliError> {
     if let Some(bytes) = READ_ONCE.lock().get(path) {
         return Ok(bytes.clone());
     }
-    let mut bytes = Vec::new();
-    let read = if is_stdin {
-        io::stdin().lock().take(INPUT_BYTES_MAX + 1).read_to_end(&mut bytes)
-    } else {
-        File::open(path).and_then(|file| file.take(INPUT_BYTES_MAX + 1).read_to_end(&mut bytes))
+    let too_large = |bytes_max| CliError::invalid(format!("{} has more than {bytes_max} bytes", name(path)));
+    let unreadable = |error: io::Error| CliError::unreadable(path, &error);
+    let file = match is_stdin {
+        true => io::stdin().as_fd().try_clone_to_owned().map(File::from),
+        false => File::open(path),
     };
-    read.map_err(|error| CliError::unreadable(path, &error))?;
-    if bytes.len() as u64 > INPUT_BYTES_MAX {
-        return Err(CliError::invalid(format!(
-            "{} has more than {INPUT_BYTES_MAX} bytes",
-            name(path)
-        )));
+    let file = file.map_err(unreadable)?;
+    let found = file.metadata().map_err(unreadable)?;
+    if found.is_file() && found.len() > INPUT_BYTES_MAX {
+        return Err(too_large(INPUT_BYTES_MAX));
+    }
+    let bytes_max = if found.file_type().is_char_device() {
+        DEVICE_BYTES_MAX
+    } else {
+        INPUT_BYTES_MAX
+    };
+    let mut bytes = Vec::with_capacity(if found.is_file() { found.len() as usize } else { 0 });
+    (&file).take(bytes_max).read_to_end(&mut bytes).map_err(unreadable)?;
+    // Appending one more byte would double the buffer.
+    if bytes.len() as u64 == bytes_max && (&file).read(&mut [0]).map_err(unreadable)? > 0 {
+        return Err(too_large(bytes_max));
     }
     if is_stdin || !path.is_file() {
         READ_ONCE.lock().insert(path.to_owned(), bytes.clone());
@@ -73,13 +87,15 @@ pub fn name(path: &Path) -> String {
     }
 }
 
-/// A Compose file among the files of a command.
+/// A Compose project among the files of a command.
 #[derive(Debug)]
 pub struct ComposeInputFile {
     /// The number of resources that come before it.
     pub position: usize,
     /// Its content.
     pub document: ComposeDocument,
+    /// It was found in a folder, and not named.
+    is_from_folder: bool,
 }
 
 /// The content of the files of a command.
@@ -87,13 +103,17 @@ pub struct ComposeInputFile {
 pub struct InputDocuments {
     /// The resources, in order.
     pub resources: Vec<Resource>,
-    /// The Compose files, each with the number of resources before it.
+    /// The Compose projects, each with the number of resources before it.
     pub compose: Vec<ComposeInputFile>,
 }
 
 /// Parses all documents of all files, in order, and those of the files in a folder by their names; none is returned
 /// unless all are good.
-pub fn manifests(paths: &[PathBuf], namespace: Option<&str>) -> Result<InputDocuments, CliError> {
+pub fn manifests(
+    paths: &[PathBuf],
+    namespace: Option<&str>,
+    options: &ComposeArguments,
+) -> Result<InputDocuments, CliError> {
     if paths.iter().filter(|path| path.as_path() == Path::new("-")).count() > 1 {
         return Err(CliError::invalid("stdin can be read only once: pass `-f -` once"));
     }
@@ -111,11 +131,16 @@ pub fn manifests(paths: &[PathBuf], namespace: Option<&str>) -> Result<InputDocu
             // Whatever is wrong with a manifest, a limit of its size included, is wrong usage: nothing was sent.
             let parsed = match manifest(file) {
                 Ok(parsed) => parsed,
-                Err(error) => {
-                    compose.push(ComposeInputFile {
+                Err(error) if !is_compose(file) => return Err(error),
+                // The project's warnings name this file.
+                Err(_) if files.iter().any(|first| ComposeDocument::is_overridden_by(first, file)) => continue,
+                Err(_) => {
+                    let project = ComposeInputFile {
                         position: resources.len(),
-                        document: compose_document(file).ok_or(error)?,
-                    });
+                        document: ComposeDocument::read(file)?,
+                        is_from_folder: path.is_dir(),
+                    };
+                    add_project(&mut compose, project, options)?;
                     continue;
                 }
             };
@@ -129,11 +154,33 @@ pub fn manifests(paths: &[PathBuf], namespace: Option<&str>) -> Result<InputDocu
     Ok(InputDocuments { resources, compose })
 }
 
-/// Reads a file that holds no resources, if it is a Compose file.
-fn compose_document(path: &Path) -> Option<ComposeDocument> {
-    let text = String::from_utf8(decode_text(&read(path).ok()?).to_vec()).ok()?;
-    let path = path.to_owned();
-    is_compose_file(&text).then_some(ComposeDocument { path, text })
+/// Returns true if a file that holds no resources is a Compose file.
+fn is_compose(path: &Path) -> bool {
+    read(path).is_ok_and(|bytes| is_compose_file(&String::from_utf8_lossy(&decode_text(&bytes))))
+}
+
+/// Merges a Compose file into the project that it belongs to, or begins a project with it. The files of a folder are not
+/// merged: they have no order, and may be alternatives, such as those for development and for production.
+fn add_project(
+    projects: &mut Vec<ComposeInputFile>,
+    file: ComposeInputFile,
+    options: &ComposeArguments,
+) -> Result<(), CliError> {
+    let mut found = None;
+    if !file.is_from_folder {
+        for (at, project) in projects.iter().enumerate().rev() {
+            if project.document.is_project_of(&file.document, options)? {
+                found = Some(at);
+                break;
+            }
+        }
+        found = found.or(projects.len().checked_sub(1).filter(|_| file.document.is_fragment()));
+    }
+    match found {
+        Some(at) => projects[at].document.merge(file.document),
+        None => projects.push(file),
+    }
+    Ok(())
 }
 
 /// Returns the files of a folder that may hold resources, sorted; of its subfolders only drop-ins.
@@ -258,7 +305,7 @@ mod tests {
     use super::*;
 
     fn manifests(paths: &[PathBuf], namespace: Option<&str>) -> Result<Vec<Resource>, CliError> {
-        super::manifests(paths, namespace).map(|documents| documents.resources)
+        super::manifests(paths, namespace, &ComposeArguments::default()).map(|documents| documents.resources)
     }
 
     #[test]
@@ -270,8 +317,79 @@ mod tests {
         )
         .unwrap();
         fs::write(dir.path().join("b.yaml"), "services:\n  web: {image: nginx}\n").unwrap();
-        let documents = super::manifests(&[dir.path().to_owned()], None).unwrap();
+        let documents = super::manifests(&[dir.path().to_owned()], None, &ComposeArguments::default()).unwrap();
         assert_eq!((documents.resources.len(), documents.compose[0].position), (1, 1));
+    }
+
+    #[test]
+    fn the_files_of_one_compose_project_are_merged_and_other_projects_stay_apart() {
+        let dir = tempfile::tempdir().unwrap();
+        for (name, text) in [
+            ("a/compose.yaml", "name: shop\nservices: {web: {image: one}}"),
+            ("a/compose.override.yml", "services: {more: {image: two}}"),
+            ("a/named.yaml", "name: other\nservices: {web: {image: three}}"),
+            ("a/deploy/prod.yaml", "services: {web: {image: four}}"),
+            ("b/compose.yaml", "services: {web: {image: five}}"),
+            ("c/volumes.yaml", "volumes: {data: {}}"),
+        ] {
+            let path = dir.path().join(name);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, text).unwrap();
+        }
+        let options = ComposeArguments::default();
+        for (paths, expected) in [
+            ("a/compose.yaml", "shop one (skips)"),
+            ("a/compose.yaml a/compose.override.yml", "shop one two"),
+            ("a/compose.yaml a/deploy/prod.yaml c/volumes.yaml", "shop four (skips)"),
+            (
+                "a/compose.yaml b/compose.yaml a/compose.override.yml",
+                "shop one two, b five",
+            ),
+            ("a/compose.yaml a/named.yaml", "shop one (skips), other three"),
+            ("a", "shop one (skips), other three"),
+        ] {
+            let files: Vec<PathBuf> = paths.split(' ').map(|path| dir.path().join(path)).collect();
+            let described = |project: &ComposeInputFile| {
+                let model = project.document.load(&options).unwrap();
+                let job = project
+                    .document
+                    .prepare(&model, &options, None, &Default::default())
+                    .unwrap();
+                let groups = job.job["TaskGroups"].as_array().unwrap().iter();
+                let images: Vec<_> = groups
+                    .filter_map(|group| group["Tasks"][0]["Config"]["image"].as_str())
+                    .collect();
+                let skips = job.warnings.concat().contains("compose.override.yml is not read");
+                format!(
+                    "{} {}{}",
+                    model.name,
+                    images.join(" "),
+                    if skips { " (skips)" } else { "" }
+                )
+            };
+            let projects = super::manifests(&files, None, &options).unwrap().compose;
+            assert_eq!(
+                Vec::from_iter(projects.iter().map(described)).join(", "),
+                expected,
+                "{paths}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_file_that_is_too_large_is_refused_by_its_size_and_an_endless_device_early() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        file.as_file().set_len(INPUT_BYTES_MAX + 1).unwrap();
+        for (path, bytes_max) in [
+            (file.path(), INPUT_BYTES_MAX),
+            (Path::new("/dev/zero"), DEVICE_BYTES_MAX),
+        ] {
+            let message = read(path).unwrap_err().failure.message;
+            assert!(
+                message.ends_with(&format!("has more than {bytes_max} bytes")),
+                "{message}"
+            );
+        }
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Asks the cluster what the mounts of a Compose file depend on.
+//! Asks the cluster what the job of a Compose file depends on.
 
 use revoada::client::nomad::NomadRequest;
 use revoada::client::nomad_answers::{JobTask, VolumeStub};
@@ -10,13 +10,13 @@ use super::api::NamedJob;
 use crate::connect::CommandContext;
 use crate::failure::CliError;
 
-/// The level from which every node understands the volume options `subpath` and `files`.
-const FILLS_VOLUMES: FeatureLevel = FeatureLevel::up_to(7);
+/// The level of [`ComposeCluster::is_upgraded`].
+const UPGRADED: FeatureLevel = FeatureLevel::up_to(7);
 
 pub async fn ask(context: &CommandContext, named: &NamedJob) -> Result<ComposeCluster, CliError> {
     let level = context.find().await?.status.cluster.feature_level;
     let mut cluster = ComposeCluster {
-        fills_volumes: level >= Some(FILLS_VOLUMES.number()),
+        is_upgraded: level >= Some(UPGRADED.number()),
         ..ComposeCluster::default()
     };
     if let Some(job) = named.find(context).await? {
@@ -25,7 +25,7 @@ pub async fn ask(context: &CommandContext, named: &NamedJob) -> Result<ComposeCl
             .volumes
             .extend(tasks.flat_map(JobTask::volumes).map(str::to_owned));
     }
-    if cluster.fills_volumes {
+    if cluster.is_upgraded {
         // Volumes outlive their job. For a user who may not list them, the stored job has to do.
         let request = NomadRequest::get(&["revoada", "volumes"]);
         match named.call::<Vec<VolumeStub>>(context, request).await {

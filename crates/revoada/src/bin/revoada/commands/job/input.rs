@@ -1,21 +1,19 @@
 //! Makes jobs of the files that `apply` and `delete` read.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::Args;
 use revoada_core::resource::{Resource, hcl_blocks};
-use revoada_jobspec::compose::{ComposeCluster, ComposeFolder, ComposeInput, compose_job_name, translate_compose};
 use revoada_jobspec::{InvalidJob, JobFileVariables, JobTarget, admit_job, parse_job_file};
 use revoada_scheduler::{META_GROUP_NAMES, StringMap};
 use serde_json::{Value, json};
 
-use super::api::{self, KIND, NamedJob};
-use crate::commands::files;
+use super::api::{KIND, NamedJob};
 use crate::failure::CliError;
 
 /// The options for Compose files.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub struct ComposeArguments {
     /// Name of the job of a Compose file [default: its `name`, or its folder]
     #[arg(short = 'p', long, value_name = "NAME")]
@@ -41,15 +39,6 @@ impl ComposeArguments {
     }
 }
 
-/// A Compose file that was read.
-#[derive(Debug)]
-pub struct ComposeDocument {
-    /// Its path; `-` for stdin.
-    pub path: PathBuf,
-    /// Its text.
-    pub text: String,
-}
-
 /// A valid job that is about to be sent.
 pub struct PreparedJob {
     /// Its name.
@@ -66,7 +55,7 @@ pub struct PreparedJob {
 
 impl PreparedJob {
     /// Validates a job, so that no document is sent before a bad one. `namespace` counts if the job names none.
-    fn new(mut job: Value, namespace: Option<&str>, what: &str) -> Result<Self, CliError> {
+    pub(super) fn new(mut job: Value, namespace: Option<&str>, what: &str) -> Result<Self, CliError> {
         let own = |field: &str| job[field].as_str().filter(|own| !own.is_empty()).map(str::to_owned);
         let (name, region, own_namespace) = (own("ID").or_else(|| own("Name")), own("Region"), own("Namespace"));
         let named = NamedJob::new(&name.unwrap_or_default(), own_namespace.as_deref().or(namespace));
@@ -92,102 +81,11 @@ impl PreparedJob {
     }
 }
 
-fn cannot_run(what: &str, invalid: InvalidJob) -> CliError {
+pub(super) fn cannot_run(what: &str, invalid: InvalidJob) -> CliError {
     let mut error = CliError::invalid(format!("{what} cannot run"));
     error.failure.causes = invalid.problems;
     error
 }
-
-fn environment() -> StringMap {
-    let variables = std::env::vars_os();
-    variables
-        .filter_map(|(key, value)| key.into_string().ok().zip(value.into_string().ok()))
-        .collect()
-}
-
-impl ComposeDocument {
-    fn described(&self) -> String {
-        format!("the Docker Compose file {}", files::name(&self.path))
-    }
-
-    /// Returns the error for a cluster that runs no jobs.
-    pub fn unserved(&self) -> CliError {
-        let name = files::name(&self.path);
-        let message = format!("{name} is a Docker Compose file, and only a cluster with the Nomad API runs those");
-        CliError::invalid(message).hint(api::SWITCH_ON)
-    }
-
-    fn folder(&self) -> Result<PathBuf, CliError> {
-        // Stdin and pipes are in the working folder.
-        let parent = self.path.parent().filter(|_| self.path.is_file());
-        let folder = Path::new(".").join(parent.unwrap_or(Path::new("")));
-        folder
-            .canonicalize()
-            .map_err(|error| CliError::unreadable(&folder, &error))
-    }
-
-    fn read<T>(
-        &self,
-        arguments: &ComposeArguments,
-        cluster: &ComposeCluster,
-        read: impl FnOnce(ComposeInput<'_>) -> Result<T, CliError>,
-    ) -> Result<T, CliError> {
-        let folder = self.folder()?;
-        let absolute = |path: &PathBuf| std::path::absolute(path).map_err(|error| CliError::unreadable(path, &error));
-        let env_file = arguments.env_file.as_ref().map(absolute).transpose()?;
-        let env_file = env_file.as_deref().map(Path::to_string_lossy);
-        let input = ComposeInput {
-            text: &self.text,
-            environment: &environment(),
-            files: &ComposeFolder(folder.clone()),
-            folder_name: &folder.file_name().unwrap_or_default().to_string_lossy(),
-            project_name: arguments.project_name.as_deref(),
-            profiles: &arguments.profiles,
-            env_file: env_file.as_deref(),
-            cluster,
-        };
-        read(input)
-    }
-
-    /// Returns the name of its job.
-    pub fn named(&self, arguments: &ComposeArguments, namespace: Option<&str>) -> Result<NamedJob, CliError> {
-        let unnamed = |invalid: InvalidJob| {
-            let mut error = CliError::invalid(format!("cannot tell which job {} describes", self.described()));
-            error.failure.causes = invalid.problems;
-            error
-        };
-        let name = self.read(arguments, &ComposeCluster::default(), |input| {
-            compose_job_name(input).map_err(unnamed)
-        })?;
-        Ok(NamedJob::new(&name, namespace))
-    }
-
-    /// Translates it.
-    pub fn prepare(
-        &self,
-        arguments: &ComposeArguments,
-        namespace: Option<&str>,
-        cluster: &ComposeCluster,
-    ) -> Result<PreparedJob, CliError> {
-        let refused = |invalid| cannot_run(&self.described(), invalid);
-        let mut translated = self.read(arguments, cluster, |input| translate_compose(input).map_err(refused))?;
-        let extension = self.path.extension().unwrap_or_default().to_string_lossy();
-        let other = self.path.with_extension(format!("override.{extension}"));
-        if other.exists() {
-            translated
-                .warnings
-                .push(format!("{} is not read: {MERGE}", other.display()));
-        }
-        Ok(PreparedJob {
-            secrets: translated.secrets,
-            warnings: translated.warnings,
-            ..PreparedJob::new(translated.job, namespace, &self.described())?
-        })
-    }
-}
-
-/// The remedy for a project in several files.
-pub const MERGE: &str = "`docker compose config` merges Compose files into one";
 
 /// Returns true for the resource of a Nomad job file, whose `spec` is its text or its JSON.
 pub fn is_job_file(resource: &Resource) -> bool {

@@ -5,6 +5,7 @@
 
 pub mod api;
 mod compose_cluster;
+pub mod compose_document;
 pub mod documents;
 pub mod drain;
 pub mod environment;

@@ -7,7 +7,7 @@ use revoada_core::resource::Resource;
 use revoada_jobspec::PodJob;
 
 use super::compose_cluster;
-use super::input::{MERGE, PreparedJob, is_job_file, prepare_job_file};
+use super::input::{PreparedJob, is_job_file, prepare_job_file};
 use super::runners::{WorkRunners, is_work};
 use crate::commands::apply::ApplyArguments;
 use crate::commands::files::{ComposeInputFile, InputDocuments};
@@ -67,7 +67,8 @@ impl AppliedWork {
             while let Some(ComposeInputFile { document, .. }) = projects.next_if(|file| file.position == position) {
                 let namespace = arguments.namespace.as_deref();
                 let cluster = compose_cluster::ask(context, &document.named(&arguments.compose, namespace)?).await?;
-                let job = document.prepare(&arguments.compose, namespace, &cluster)?;
+                let model = document.load(&arguments.compose)?;
+                let job = document.prepare(&model, &arguments.compose, namespace, &cluster)?;
                 work.steps.push(ApplyStep::Job(Box::new(job)));
             }
             if let Some(resource) = resource {
@@ -99,14 +100,16 @@ impl AppliedWork {
     }
 }
 
-/// Refuses two Compose files of one project: the second would replace the job of the first.
+/// Refuses two Compose files of one project that were not merged: the second would replace the job of the first.
 fn refuse_shared_projects(compose: &[ComposeInputFile], arguments: &ApplyArguments) -> Result<(), CliError> {
     let mut names = BTreeSet::new();
     for ComposeInputFile { document, .. } in compose {
         let name = document.named(&arguments.compose, None)?.name;
         if !names.insert(name.clone()) {
-            let message = format!("several Compose files have the project name {name}, and they are not merged");
-            return Err(CliError::invalid(message).hint(format!("{MERGE}; or give each its own `name:`")));
+            let message =
+                format!("several Compose files have the project name {name}, and the files of a folder are not merged");
+            return Err(CliError::invalid(message)
+                .hint("name them with -f, in the order in which to merge them; or give each its own `name:`"));
         }
     }
     Ok(())

@@ -1,0 +1,168 @@
+//! The private copy of a relative bind mount.
+//!
+//! Text files become templates without actions, which every version of a node can write. All else is in the `bind_options` of
+//! the mount: `files` has the other files and the folders, and `chown` gives the copy to the container's user.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use serde_json::{Map, Value, json};
+
+use super::fields::ComposeField;
+use super::files::ComposeEntry;
+use super::limits::SHIPPED_BYTES_MAX;
+use super::literal;
+use super::modes::{is_private, readable_by_all};
+
+/// The mode with which a node creates the folders above a template.
+const FOLDER_MODE: u32 = 0o755;
+
+/// The fate of files that are not UTF-8 text.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum BinaryFiles {
+    Copied,
+    /// They are left out, because the job has no room for them.
+    TooLarge,
+    /// They are left out, because some nodes may ignore `bind_options`.
+    Unsupported,
+}
+
+/// A file or a folder on its way into a job.
+#[derive(Clone, Copy)]
+pub struct ShippedEntry<'a> {
+    /// Its path on this machine.
+    pub source: &'a str,
+    /// Its path inside the mount: empty, or with a slash at its start.
+    pub below: &'a str,
+    pub found: &'a ComposeEntry,
+}
+
+/// A copy that is being collected.
+pub struct BindCopy<'a> {
+    /// Its path in the task's folder.
+    place: &'a str,
+    binary_files: BinaryFiles,
+    /// The entry of `volumes`.
+    item: &'a ComposeField<'a>,
+    pub templates: Vec<Value>,
+    files: Vec<Value>,
+    /// Only its owner can read some part of it.
+    is_private: bool,
+}
+
+impl<'a> BindCopy<'a> {
+    pub const fn new(place: &'a str, binary_files: BinaryFiles, item: &'a ComposeField<'a>) -> Self {
+        Self {
+            place,
+            binary_files,
+            item,
+            templates: Vec::new(),
+            files: Vec::new(),
+            is_private: false,
+        }
+    }
+
+    /// Adds a file or a folder. Returns false if it is left out.
+    pub fn add(&mut self, entry: ShippedEntry<'_>) -> bool {
+        let ShippedEntry { source, below, found } = entry;
+        let has_options = self.binary_files != BinaryFiles::Unsupported;
+        let path = literal(below.trim_start_matches('/'));
+        match found {
+            ComposeEntry::Missing => false,
+            ComposeEntry::Folder { names, .. } if !has_options => {
+                if names.is_empty() {
+                    self.item.warn(format!("the empty folder {source} is not copied"));
+                }
+                false
+            }
+            ComposeEntry::Folder { names, mode } => {
+                self.is_private |= mode & 0o005 != 0o005;
+                if names.is_empty() || *mode != FOLDER_MODE {
+                    self.files.push(json!({"path": path, "folder": true, "mode": mode}));
+                }
+                true
+            }
+            ComposeEntry::File { bytes, mode } => {
+                let text = std::str::from_utf8(bytes).ok();
+                if text.is_none() && !self.takes_binary(source) {
+                    return false;
+                }
+                let mode = self.file_mode(source, *mode);
+                match text {
+                    Some(text) => {
+                        let destination = format!("{}{below}", self.place);
+                        self.templates.push(literal_template(text, &destination, mode));
+                    }
+                    None => (self.files).push(json!({"path": path, "base64": BASE64.encode(bytes), "mode": mode})),
+                }
+                true
+            }
+        }
+    }
+
+    fn takes_binary(&self, source: &str) -> bool {
+        let why = match self.binary_files {
+            BinaryFiles::Copied => return true,
+            BinaryFiles::TooLarge => format!(
+                "the job has no room for the files that are not text (it can include {} KiB)",
+                SHIPPED_BYTES_MAX >> 10
+            ),
+            BinaryFiles::Unsupported => {
+                "a job can include only UTF-8 text until `revoada upgrade finish` has run".to_owned()
+            }
+        };
+        self.item.warn(format!("{source} is not copied: {why}"));
+        false
+    }
+
+    fn file_mode(&mut self, source: &str, mode: u32) -> u32 {
+        if is_private(mode) && self.binary_files == BinaryFiles::Unsupported {
+            self.item.warn(format!(
+                "the mode of {source} becomes readable by all until `revoada upgrade finish` has run"
+            ));
+            return readable_by_all(mode);
+        }
+        self.is_private |= is_private(mode);
+        mode | 0o400
+    }
+
+    pub fn has_files(&self) -> bool {
+        !self.templates.is_empty() || self.files.iter().any(|file| file["folder"] != true)
+    }
+
+    /// Returns its `mount` block.
+    pub fn mount(&self, target: &str, read_only: bool) -> Value {
+        let mut mount = json!({"type": "bind", "source": self.place, "target": literal(target), "readonly": read_only});
+        let mut options = Map::new();
+        if !self.files.is_empty() {
+            options.insert("files".to_owned(), self.files.clone().into());
+        }
+        if self.is_private {
+            options.insert("chown".to_owned(), true.into());
+        }
+        if !options.is_empty() {
+            mount["bind_options"] = json!([options]);
+        }
+        mount
+    }
+}
+
+pub fn template(text: &str, destination: &str, mode: u32) -> Value {
+    json!({"EmbeddedTmpl": text, "DestPath": literal(destination), "Perms": format!("{mode:04o}"), "Splay": 0})
+}
+
+/// Returns a template that renders to exactly this text, and is not much larger than its base64.
+pub fn literal_template(text: &str, destination: &str, mode: u32) -> Value {
+    // JSON spells a quote with two bytes, and a control character with up to six.
+    if Value::from(text).to_string().len() > text.len() * 4 / 3 + 64 {
+        let action = format!("{{{{ base64Decode \"{}\" }}}}", BASE64.encode(text));
+        return template(&action, destination, mode);
+    }
+    // A template cannot be empty.
+    let mut template = template(if text.is_empty() { "{{ \"\" }}" } else { text }, destination, mode);
+    if text.contains("{{") {
+        // A text does not contain its own digest.
+        template["LeftDelim"] = format!("<{}", &blake3::hash(text.as_bytes()).to_hex()[..32]).into();
+        template["RightDelim"] = ">".into();
+    }
+    template
+}

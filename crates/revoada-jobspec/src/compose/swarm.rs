@@ -1,0 +1,41 @@
+//! Recognizes a file that is written for `docker stack deploy`, whose services restart by default.
+
+use super::fields::{ComposeField, ComposeSection};
+
+/// The keys of `deploy` that Docker Compose ignores. It honours `replicas`, `resources` and `restart_policy`.
+const SWARM_KEYS: [&str; 6] = [
+    "mode",
+    "placement",
+    "update_config",
+    "rollback_config",
+    "endpoint_mode",
+    "labels",
+];
+
+/// Returns true if a file has a key that only Swarm knows. It warns of what follows from that.
+pub fn is_stack(file: &ComposeField<'_>, services: &[(&str, ComposeSection<'_>)]) -> bool {
+    let networks = file.child("networks").entries().into_iter();
+    let drivers = networks.map(|(_, network)| network.child("driver"));
+    let deploys = services.iter().map(|(_, service)| service.field.child("deploy"));
+    let keys = deploys.flat_map(|deploy| SWARM_KEYS.map(|key| deploy.child(key)));
+    let overlays = drivers.filter(|driver| driver.value == "overlay");
+    let Some(sign) = keys.filter(ComposeField::is_set).chain(overlays).next() else {
+        return false;
+    };
+    let mut lacks_policy = false;
+    for (_, ComposeSection { field, .. }) in services {
+        lacks_policy |= field.value["restart"].is_null() && field.value["deploy"]["restart_policy"].is_null();
+        for port in field.child("ports").items() {
+            if port.value["mode"] == "ingress" {
+                (port.child("mode")).warn("the port is published only on the nodes that run the service");
+            }
+        }
+    }
+    if lacks_policy {
+        sign.warn(
+            "this is a key of Swarm, so services without a restart policy restart after every exit, as they do there; \
+             `restart: \"no\"` turns that off",
+        );
+    }
+    true
+}
