@@ -139,6 +139,7 @@ impl NodeAgent {
             fingerprint: watch::Sender::new(machine),
             states: watch::Sender::default(),
             runners: Mutex::default(),
+            one_offs: Mutex::default(),
             guard_start: tokio::sync::Mutex::default(),
             detached: CancellationToken::new(),
         });
@@ -172,7 +173,8 @@ impl NodeAgent {
         Ok(agent)
     }
 
-    fn spawn(&self, work: BoxFuture<'static, ()>) {
+    /// Starts work that [`Self::detach`] waits for.
+    pub(crate) fn spawn(&self, work: BoxFuture<'static, ()>) {
         self.private.tasks.spawn_on(work, &self.private.runtime);
     }
 

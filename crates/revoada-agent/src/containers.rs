@@ -6,6 +6,7 @@
 
 pub(crate) mod arguments;
 mod bind_copies;
+mod connections;
 mod credentials;
 pub(crate) mod engine;
 mod environment;
@@ -34,6 +35,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures::future::BoxFuture;
 use revoada_net::backoff::Backoff;
+use revoada_net::byte_stream::ByteStream;
 use revoada_scheduler::{AllocatedPort, DriverHealth, StringMap};
 use rustix::fs::Mode;
 use rustix::io::Errno;
@@ -308,16 +310,14 @@ impl TaskDriver for ContainerDrivers {
     async fn exec(&self, task: &RunningTask, command: &[String], tty: bool) -> Result<CommandLine, String> {
         let engine = self.engine().await.map_err(|error| error.message)?;
         let name = identity::container_name(&task.task.of, &task.task.spec.name);
-        let mut line = engine.command(&[
-            "exec",
-            "--interactive",
-            &format!("--tty={tty}"),
-            "--env",
-            crate::subprocess::SESSION_VARIABLE,
-            &name,
-        ]);
+        let (terminal, mark) = (format!("--tty={tty}"), crate::subprocess::SESSION_VARIABLE);
+        let mut line = engine.attached_command("exec", &[&terminal, "--env", mark, &name]);
         line.arguments.extend_from_slice(command);
         Ok(line)
+    }
+
+    async fn connect(&self, task: &RunningTask, port: u16) -> io::Result<Box<dyn ByteStream>> {
+        self.connect_to(&task.task, port).await
     }
 
     async fn usage(&self, task: &RunningTask) -> Option<TaskUsage> {

@@ -3,10 +3,12 @@
 //! A driver starts nothing itself. It prepares a task and describes commands, which the task's supervisor runs, also after
 //! the node's process has ended.
 
+use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use revoada_net::byte_stream::ByteStream;
 use revoada_scheduler::StringMap;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -155,6 +157,11 @@ pub(crate) trait TaskDriver: Send + Sync {
     /// Returns the command that runs a program inside a task, with the task's user, environment and limits. With `tty`, the
     /// caller gives it a terminal.
     async fn exec(&self, task: &RunningTask, command: &[String], tty: bool) -> Result<CommandLine, String>;
+
+    /// Connects to a port on which a task listens. By default, tasks have the machine's network.
+    async fn connect(&self, task: &RunningTask, port: u16) -> io::Result<Box<dyn ByteStream>> {
+        crate::task_ports::connect_on_machine(&task.task.of, port).await
+    }
 
     /// Measures a task.
     async fn usage(&self, task: &RunningTask) -> Option<TaskUsage>;

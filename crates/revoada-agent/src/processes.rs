@@ -274,18 +274,23 @@ impl TaskDriver for ProcessDriver {
         Ok(confinement)
     }
 
-    async fn exec(&self, task: &RunningTask, command: &[String], _: bool) -> Result<CommandLine, String> {
+    async fn exec(&self, task: &RunningTask, command: &[String], tty: bool) -> Result<CommandLine, String> {
         let (driver, pid, task, command) = (*self, task.pid, task.task.clone(), command.to_vec());
         task::blocking(move || {
             let mut confinement = driver.confinement(&task)?;
             confinement.cgroups = cgroups::existing(&cgroup_name(&task));
-            let env = driver.environment(&task, confinement.user.as_ref()).into_iter();
+            let mut env = driver.environment(&task, confinement.user.as_ref());
+            if tty {
+                // The container engines set the same.
+                env.entry("TERM".to_owned()).or_insert_with(|| "xterm".to_owned());
+            }
             let described = serde_json::to_string(&confinement).map_err(|error| error.to_string())?;
             let own = ["task".to_owned(), "enter".to_owned(), pid.to_string(), described];
             Ok(CommandLine {
                 program: task.of.settings.program.clone(),
                 arguments: own.into_iter().chain(command).collect(),
                 env: env
+                    .into_iter()
                     .map(|(name, value)| (format!("{ENTER_PREFIX}{name}"), value))
                     .collect(),
                 folder: None,

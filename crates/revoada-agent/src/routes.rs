@@ -6,7 +6,10 @@
 mod exec;
 mod files;
 mod limits;
+mod port_forward;
 mod request;
+mod run;
+mod session;
 mod stats;
 mod tail;
 #[cfg(test)]
@@ -93,8 +96,8 @@ impl AllocationHost for NodeAgent {
 impl NodeAgent {
     /// Answers a request whose path begins with `/v1/client/`. Its sender has checked the caller's permissions.
     ///
-    /// `…/exec` and `…/connect` are answered with 200, and carry their bytes in both bodies: for `exec`, those of a WebSocket
-    /// after its handshake.
+    /// `…/exec`, `…/run`, `…/port-forward` and `…/connect` are answered with 200, and carry their bytes in both bodies: for
+    /// the first three, those of a WebSocket after its handshake.
     pub async fn answer(&self, request: Request) -> Response {
         if request.uri().path() == "/v1/client/volumes" {
             return json_answer(&json!(self.volume_sizes().await));
@@ -102,6 +105,9 @@ impl NodeAgent {
         if request.uri().path() == "/v1/client/volume-data" {
             let answer = Box::pin(volume_data::answer(self.shared(), request)).await;
             return answer.unwrap_or_else(ClientRefusal::into_answer);
+        }
+        if request.uri().path().starts_with("/v1/client/allocation/") && request.uri().path().ends_with("/run") {
+            return run::answer(self, request.into_body());
         }
         let answer = Box::pin(route(Arc::new(self.clone()), request)).await;
         answer.unwrap_or_else(ClientRefusal::into_answer)
@@ -163,6 +169,7 @@ async fn about_allocation(
         (_, "checks") => return Ok(json_answer(&checks_json(&host.checks(id)))),
         (_, "gc") => return collect(host, Some(id)).await,
         (_, "exec") => return exec::answer(host, of, query, body),
+        (_, "port-forward") => return port_forward::answer(host, of, query, body).await,
         (_, "connect") => return connect(host, id, query, body).await,
         (&Method::PUT | &Method::POST, "restart") => {
             let body = json_body(body).await?;

@@ -33,6 +33,8 @@ pub const NOMAD_PATH: &str = "/v1/nomad";
 const NODE_HEADER: &str = "x-revoada-node";
 /// The only headers of a client that the leader receives.
 const FORWARDED_HEADERS: [header::HeaderName; 2] = [header::ACCEPT, header::CONTENT_TYPE];
+/// The ends of the paths that take a WebSocket.
+const WEBSOCKET_ROUTES: [&str; 3] = ["/exec", "/run", "/port-forward"];
 /// The constant of RFC 6455 §1.3.
 const WEBSOCKET_GUID: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 /// The buffer between a client's WebSocket and the request that carries it.
@@ -78,7 +80,8 @@ impl JobsService {
         }
         parts.extensions.clear();
         parts.uri = reroot(&parts.uri, "", path::API);
-        if let Some((upgrade, key)) = websocket.filter(|_| parts.uri.path().ends_with("/exec")) {
+        let has_websocket = WEBSOCKET_ROUTES.iter().any(|end| parts.uri.path().ends_with(end));
+        if let Some((upgrade, key)) = websocket.filter(|_| has_websocket) {
             return self.open_websocket(&parts, upgrade, &key).await;
         }
         if NomadApi::is_stale_read(&parts.method, &reroot(&parts.uri, path::API, ""))

@@ -22,6 +22,7 @@ mod paths;
 mod ports;
 mod project;
 mod scheduling;
+pub mod secrets;
 mod shared_networks;
 mod source;
 mod swarm;
@@ -78,7 +79,8 @@ pub struct ComposeCluster {
 pub struct ComposeJob {
     /// The job in Nomad's JSON, for [`crate::admit_job`].
     pub job: Value,
-    /// The items of the variables from which its tasks read their secrets, by path.
+    /// The items of the variables from which its tasks read their secrets, by path. The caller fills in those of
+    /// [external secrets](secrets).
     pub secrets: BTreeMap<String, StringMap>,
     /// Keys that have no effect, or another one than with Docker Compose; each begins with its path.
     pub warnings: Vec<String>,

@@ -78,7 +78,7 @@ impl AuditedChange {
         Self {
             verb,
             reference: audit_reference(&format!("{kind} {}{separator}{}", key.namespace, key.name)),
-            is_always_recorded: verb == "exec",
+            is_always_recorded: matches!(verb, "exec" | "run" | "port-forward"),
         }
     }
 

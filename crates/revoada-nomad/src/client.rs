@@ -20,7 +20,7 @@ use crate::permission::{JOB_EXEC, JOB_FILES, JOB_LOGS, JOBS, NomadPermission};
 use crate::read::with_read_headers;
 use crate::refusal::{ERROR_HEADER, JSON, NomadRefusal, PLAIN_TEXT, response_of};
 use crate::streams::{permission_lost, until_lost};
-use crate::{allocations, nodes};
+use crate::{allocations, nodes, one_off};
 
 /// A route of an agent.
 #[derive(Debug, Clone, Copy)]
@@ -48,6 +48,8 @@ impl<'a> AgentRoute<'a> {
             ["allocation", id, "restart"] => (Some(id), true, Update, JOBS, Some("restart")),
             ["allocation", id, "signal"] => (Some(id), true, Update, JOBS, Some("signal")),
             ["allocation", id, "exec"] => (Some(id), false, Create, JOB_EXEC, Some("exec")),
+            ["allocation", id, "run"] => (Some(id), false, Create, JOB_EXEC, Some("run")),
+            ["allocation", id, "port-forward"] => (Some(id), false, Create, JOB_EXEC, Some("port-forward")),
             _ => return None,
         };
         Some(Self {
@@ -135,6 +137,10 @@ pub(crate) async fn pass_on(
         return Err(NomadRefusal::of_server(ErrorKind::Unavailable, text));
     }
 
+    let body = match (segments, target.allocation) {
+        ([.., "run"], Some(id)) => one_off::with_assignment(&call.committed(), id, body)?,
+        _ => body,
+    };
     let lost = || permission_lost(&call.caller, target.needed.clone());
     let mut request = Request::new(match route.resource {
         JOB_EXEC => until_lost(body, lost()),

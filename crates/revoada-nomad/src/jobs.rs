@@ -44,10 +44,18 @@ pub(crate) fn versions(view: &ReadView) -> NomadAnswer {
     let versions: Vec<_> = view.state.versions_of(&job.key).rev().collect();
     let diff = |pair: &[&Arc<JobVersion>]| revoada_jobspec::diff_jobs(Some(pair[1]), pair[0], None);
     let diffs = view.query.flag("diffs")?.then(|| versions.windows(2).map(diff));
-    view.json(&object! {
+    let mut answer = object! {
         Versions: versions.iter().map(|version| render::job(job, version)).collect::<Value>(),
         Diffs: diffs.map(|diffs| null_if_empty(diffs.collect())), Index: job.indexes.modify,
-    })
+    };
+    // Nomad itself has no such field.
+    if view.query.flag("authors")? {
+        let authors = versions
+            .iter()
+            .map(|one| (one.version.to_string(), one.author.as_str()));
+        answer["Authors"] = authors.collect();
+    }
+    view.json(&answer)
 }
 
 pub(crate) fn submission(view: &ReadView) -> NomadAnswer {

@@ -25,6 +25,7 @@ mod limits;
 mod listing;
 mod namespaces;
 mod nodes;
+mod one_off;
 mod permission;
 mod query;
 mod read;

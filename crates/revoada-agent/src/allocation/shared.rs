@@ -1,6 +1,6 @@
 //! The state that all runners of an agent share.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -34,6 +34,8 @@ pub(crate) struct AgentShared {
     pub hooks: HookList,
     /// Its runners. Nobody takes this lock while looking at a runner's board.
     pub runners: Mutex<BTreeMap<WorkId, Arc<AllocationRunner>>>,
+    /// The ids under which one-off commands run. They have folders and containers, but no runner.
+    pub one_offs: Mutex<BTreeSet<WorkId>>,
     /// Held while the guard is started.
     pub guard_start: tokio::sync::Mutex<()>,
     /// Ends its own tasks.

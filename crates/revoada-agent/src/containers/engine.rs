@@ -194,6 +194,13 @@ impl EngineClient {
         }
     }
 
+    /// Returns its command `exec` or `start`, which passes its input on to the container.
+    pub fn attached_command(&self, verb: &str, arguments: &[&str]) -> CommandLine {
+        // podman would take Ctrl-P and Ctrl-Q for itself, also in binary input. Docker cannot be without such keys.
+        let own: &[&str] = if self.is_podman { &["--detach-keys="] } else { &[] };
+        self.command(&[&[verb, "--interactive"], own, arguments].concat())
+    }
+
     /// Returns the command that kills and deletes containers with their anonymous volumes, and succeeds for missing ones.
     pub fn removal(&self, containers: &[&str]) -> CommandLine {
         let own: &[&str] = if self.is_podman {

@@ -7,6 +7,7 @@
 //! Volumes are in the engine's store, so deleting the node's folder would leave them there for ever. The agent records the
 //! beginning of their names with its own label, so that a copy of its folder deletes none.
 
+mod existing;
 mod sizes;
 mod store;
 
@@ -23,6 +24,7 @@ use revoada_scheduler::{
     ImageFolder, MountedVolume, VolumeRecord, VolumeSource, VolumeStatus, engine_volume_name, engine_volume_prefix,
 };
 
+pub(crate) use self::existing::ExistingVolumes;
 pub(crate) use self::store::NodeVolumes;
 use super::{AllocationHook, HookError, HookedAllocation};
 use crate::containers::engine::{CHANGE_TIME, EngineCallError, EngineClient};

@@ -24,6 +24,8 @@ pub(super) const EXEC_HEARTBEAT: Duration = Duration::from_secs(10);
 pub(super) const EXEC_BYTES_AFTER_EXIT_MAX: usize = 2 << 20;
 /// The longest wait for the client to confirm the close of an `exec`.
 pub(super) const EXEC_CLOSE_TIME_MAX: Duration = Duration::from_secs(2);
+/// The longest assignment of a `run`: a job, its variables, and the services that its templates read.
+pub(super) const RUN_ASSIGNMENT_BYTES_MAX: usize = 32 << 20;
 /// Time between the two measurements from which the processor's load follows.
 pub(super) const SAMPLE_TIME: Duration = Duration::from_millis(100);
 /// The longest time for one measurement of a task.

@@ -319,6 +319,13 @@ async fn exec_gives_a_controlling_terminal_of_the_clients_size() {
 }
 
 #[tokio::test]
+async fn a_terminal_has_its_size_before_the_first_message() {
+    let host = SampleHost::new();
+    let mut socket = host.exec("tty=true&height=40&width=0", &["stty", "size"]).await;
+    assert_eq!(converse(&mut socket, &[]).await[0], "40 80\r\n");
+}
+
+#[tokio::test]
 async fn a_command_and_its_detached_children_are_killed_when_the_client_leaves() {
     let host = SampleHost::new();
     let fifo = host.sample.path("t/alive");

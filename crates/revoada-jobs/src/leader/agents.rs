@@ -56,8 +56,10 @@ fn may_ask(standing: &NodeStanding, path: &str) -> bool {
         || path.starts_with(path::RELAY)
 }
 
-/// Returns the node of an allocation, if `asking` runs another one of its job and they find each other by name.
+/// Returns the node of an allocation, if `asking` runs another one of its job and they find each other by name. On a
+/// trusted node, the other one may have ended: a one-off command runs as a copy of it.
 fn node_of_peer(state: &WorkState, asking: WorkId, allocation: Option<WorkId>) -> Result<WorkId, WorkFailure> {
+    let is_trusted = state.get::<WorkNode>(&asking).is_some_and(|node| node.trusted);
     let target = allocation.and_then(|id| state.get::<Allocation>(&id)).filter(|target| {
         let names = state
             .version_of(target)
@@ -67,7 +69,7 @@ fn node_of_peer(state: &WorkState, asking: WorkId, allocation: Option<WorkId>) -
             && names.is_some_and(|value| value == "true")
             && own.any(|own| {
                 (&own.job, own.job_create_index) == (&target.job, target.job_create_index)
-                    && !own.state.status.is_terminal()
+                    && (is_trusted || !own.state.status.is_terminal())
             })
     });
     let unknown = || {

@@ -19,6 +19,7 @@ use super::files::{ComposeEntry, read_file, warn_of_project_path};
 use super::folders::{FolderVolume, RelativeFolders, volume_of_path};
 use super::limits::{DEPTH_MAX, SHIPPED_BYTES_MAX, SHIPPED_FILES_MAX};
 use super::modes::{is_private, mode, readable_by_all};
+use super::secrets::{external_item, secret_template};
 use super::{ComposeInput, literal};
 
 /// Files that only keep an empty folder in a repository.
@@ -565,7 +566,14 @@ impl ServiceMounts {
             }
             Some(path) => {
                 let copy = format!("secrets/secret-{number}");
-                let action = self.keep_secret(path, source, storage.content(&storage.secrets.child(source))?)?;
+                let definition = storage.secrets.child(source);
+                let action = match external_item(source, &definition) {
+                    Some(item) => {
+                        self.secrets.insert(item.clone(), String::new());
+                        secret_template(path, &item)
+                    }
+                    None => self.keep_secret(path, source, storage.content(&definition)?)?,
+                };
                 (template(&action, &copy, permissions), copy, "/run/secrets")
             }
         };
@@ -598,9 +606,7 @@ impl ServiceMounts {
                 "the secrets of a service may have {VARIABLE_BYTES_MAX} bytes in total"
             ));
         }
-        Ok(format!(
-            "{{{{ with nomadVar \"{path}\" }}}}{{{{ index . \"{name}\" }}}}{{{{ end }}}}"
-        ))
+        Ok(secret_template(path, name))
     }
 }
 

@@ -303,6 +303,31 @@ fn the_values_of_secrets_are_only_in_variables() {
 }
 
 #[test]
+fn an_external_secret_is_an_empty_item_under_its_name_in_the_cluster() {
+    let project = ComposeProject::new(&[], &[]);
+    let definitions = "secrets: {a: {external: true}, b: {external: true, name: b.v2}, c: {external: {name: old}}}";
+    let admitted = project.admit(&(service("secrets: [a, b, c]") + definitions));
+    assert_eq!(
+        json!(admitted.translated.secrets),
+        json!({"nomad/jobs/myshop/a": {"external:a": "", "external:b.v2": "", "external:old": ""}})
+    );
+    let task = admitted.task("a");
+    assert_eq!(task.config["mount"][1]["target"], "/run/secrets/b");
+    let read = super::secrets::SecretItem::of_template(&task.templates[1].embedded_tmpl).unwrap();
+    assert_eq!((read.path, read.item), ("nomad/jobs/myshop/a", "external:b.v2"));
+    for (definition, problem) in [
+        ("name: 'a b'", "a secret's name has"),
+        ("file: x", "in an external secret"),
+    ] {
+        let file = format!(
+            "{}secrets: {{a: {{external: true, {definition}}}}}",
+            service("secrets: [a]")
+        );
+        assert!(project.problems(&file).contains(problem), "{definition}");
+    }
+}
+
+#[test]
 fn every_key_that_reaches_the_host_needs_host_access() {
     for keys in [
         "privileged: true",

@@ -68,6 +68,29 @@ async fn an_allocation_of_a_purged_job_still_has_a_job() {
 }
 
 #[tokio::test]
+async fn a_one_off_command_copies_an_ended_allocation_only_while_its_task_is_current() {
+    let api = Fixture::start().await;
+    let id = api.run(job("web", "docker")).await;
+    api.get("DELETE /v1/job/web").await;
+    let ended = AllocationState {
+        status: ClientStatus::Complete,
+        ..AllocationState::default()
+    };
+    let states = [(id.parse().unwrap(), ended)].into();
+    api.cluster.apply(WorkCommand::Report { node: NODE, states }).unwrap();
+    let run = format!("GET /v1/client/allocation/{id}/run");
+    assert_eq!(api.ask(&api.root, &run, "").await.status, StatusCode::OK);
+    let mut changed = job("web", "docker");
+    changed["TaskGroups"][0]["Tasks"][0]["Config"]["image"] = "httpd".into();
+    api.register(&api.root, changed).await.json();
+    let refused = api.ask(&api.root, &run, "").await.describe();
+    assert!(
+        refused.contains("has ended, and the job has changed since"),
+        "{refused}"
+    );
+}
+
+#[tokio::test]
 async fn the_slash_in_the_id_of_a_child_comes_plain_or_encoded() {
     let api = Fixture::start().await;
     let mut parent = job("convert", "docker");

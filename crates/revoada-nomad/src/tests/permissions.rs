@@ -31,6 +31,7 @@ async fn each_route_needs_its_role() {
         "PUT jobs, PUT job/web/plan, PUT job/web/scale, PUT job/web/revert, PUT job/web/stable, PUT job/web/evaluate, \
          PUT job/web/dispatch, PUT job/web/periodic/force, PUT job/web/release-data, GET client/fs/cat/ID, \
          GET revoada/volume/a/export, PUT revoada/volume/a/import, PUT revoada/volume/a/move, PUT revoada/volume/a/cancel, \
+         GET client/allocation/ID/run, GET client/allocation/ID/port-forward, \
          GET client/allocation/ID/exec, PUT client/allocation/ID/signal, GET client/allocation/ID/gc, \
          PUT allocation/ID/stop, GET vars, GET var/a, PUT var/a, DELETE var/a, PUT namespace, DELETE namespace/team, \
          DELETE job/web",
@@ -93,7 +94,8 @@ async fn every_way_to_run_something_on_the_host_needs_host_access() {
     let mut reverting = job("former", "docker");
     reverting["Update"] = json!({"AutoRevert": true});
     let reverting = json!({"Job": reverting}).to_string();
-    let exec = format!("GET /v1/client/allocation/{id}/exec");
+    let [exec, run, forward] =
+        ["exec", "run", "port-forward"].map(|verb| format!("GET /v1/client/allocation/{id}/{verb}"));
     let denied = [
         ("PUT /v1/jobs", &*register),
         ("PUT /v1/job/former/revert", r#"{"JobVersion":0}"#),
@@ -102,6 +104,8 @@ async fn every_way_to_run_something_on_the_host_needs_host_access() {
         ("PUT /v1/job/host/scale", r#"{"Count":2,"Target":{"Group":"g"}}"#),
         ("PUT /v1/job/host/dispatch", "{}"),
         (&exec, ""),
+        (&run, ""),
+        (&forward, ""),
         ("PUT /v1/var/nomad/jobs", ITEMS),
         ("PUT /v1/var/nomad/jobs/host/g/t", ITEMS),
         ("DELETE /v1/var/nomad%2Fjobs/host", ""),
@@ -156,16 +160,18 @@ async fn a_bootstrap_creates_one_working_management_token() {
 }
 
 #[tokio::test]
-async fn exec_is_audited_in_a_cluster_without_users() {
+async fn exec_run_and_port_forward_are_audited_in_a_cluster_without_users() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join(revoada_store::audit::CHANGES_LOG_FOLDER);
     let api = Fixture::with_audit_log(Some(AuditLog::of_changes(&path, Arc::new(|| 7)))).await;
     let id = api.run(job("web", "docker")).await;
-    api.ask(&api.root, &format!("GET /v1/client/allocation/{id}/exec"), "")
-        .await;
+    for verb in ["exec", "run", "port-forward"] {
+        api.ask(&api.root, &format!("GET /v1/client/allocation/{id}/{verb}"), "")
+            .await;
+    }
     let page = revoada_store::audit::read_page(folder.path(), &Default::default()).unwrap();
     let verbs: Vec<String> = page.items.into_iter().map(|line| line.verb).collect();
-    assert_eq!(verbs, ["begin-file", "exec"]);
+    assert_eq!(verbs, ["begin-file", "exec", "run", "port-forward"]);
 }
 
 #[tokio::test]

@@ -79,7 +79,17 @@ fn offered(allocation: Option<&Arc<Allocation>>) -> &[ServiceInstance] {
 impl WorkState {
     /// Returns the work of a node.
     pub fn assignment(&self, node: WorkId) -> NodeAssignment {
-        let allocations: Vec<Arc<Allocation>> = self.allocations_of_node(node).cloned().collect();
+        self.assignment_of(node, self.allocations_of_node(node).cloned().collect())
+    }
+
+    /// Returns everything that a node needs to run a copy of one allocation, even if that has ended.
+    pub fn assignment_for_copy(&self, allocation: &Allocation) -> NodeAssignment {
+        let mut copy = allocation.clone();
+        copy.state = Default::default();
+        self.assignment_of(allocation.node, vec![Arc::new(copy)])
+    }
+
+    fn assignment_of(&self, node: WorkId, allocations: Vec<Arc<Allocation>>) -> NodeAssignment {
         let (mut versions, mut groups) = (BTreeMap::new(), BTreeSet::new());
         let (mut variables, mut namespaces, mut named) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
         for allocation in allocations.iter().filter(|one| !one.state.status.is_terminal()) {

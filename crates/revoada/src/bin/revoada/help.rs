@@ -35,7 +35,20 @@ const GROUPS: [(&str, &[&str]); 6] = [
     (
         "Resources",
         &[
-            "apply", "get", "list", "delete", "watch", "undo", "logs", "exec", "job", "volume", "content",
+            "apply",
+            "get",
+            "list",
+            "delete",
+            "watch",
+            "undo",
+            "logs",
+            "exec",
+            "run",
+            "port-forward",
+            "secret",
+            "job",
+            "volume",
+            "content",
         ],
     ),
     (

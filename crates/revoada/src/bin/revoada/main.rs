@@ -24,6 +24,7 @@ mod printable;
     reason = "the compiler cannot know that unmapped pages of a file return unchanged"
 )]
 mod startup_pages;
+mod terminal;
 
 use std::io::Write as _;
 use std::process::ExitCode;

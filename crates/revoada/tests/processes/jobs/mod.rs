@@ -1,6 +1,7 @@
 //! Jobs on real nodes: Nomad's own command, failures of processes and machines, and containers.
 
 mod containers;
+mod daily;
 mod exclusive;
 mod mistakes;
 mod nomad;

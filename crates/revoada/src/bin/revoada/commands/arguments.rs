@@ -137,6 +137,15 @@ Example:
     Logs(commands::pods::LogsArguments),
     /// Runs a command in a task of a job, or a container of a Pod
     Exec(commands::pods::ExecArguments),
+    /// Runs a one-off command in a new container of a service
+    Run(commands::job::one_off::RunArguments),
+    /// Forwards local ports to a service, even to unpublished ports
+    PortForward(commands::job::port_forward::PortForwardArguments),
+    /// Stores, lists and deletes secrets for Compose files
+    Secret(commands::job::secret::SecretArguments),
+    /// Returns a job to its previous version; the same as `job rollback`
+    #[command(hide = true)]
+    Rollback(commands::job::rollback::RollbackArguments),
     /// Lists, shows, stops and scales the jobs that the nodes run
     Job(commands::job::JobArguments),
     /// Lists and manages the volumes of jobs
@@ -285,6 +294,7 @@ impl CliCommand {
             | Self::ClusterFile(_)
             | Self::Migrate(_)
             | Self::Undo(_)
+            | Self::PortForward(_)
             | Self::Certs(_)
             | Self::ApiToken(_)
             | Self::Token(_)

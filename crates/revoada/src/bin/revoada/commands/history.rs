@@ -8,7 +8,8 @@ use revoada_core::Role;
 use revoada_core::error::ErrorKind;
 use revoada_store::admin::{HistoryItem, TransitionHistory};
 
-use super::job::documents;
+use super::job::api::NamedJob;
+use super::job::{self, documents};
 use super::kinds::KindArgument;
 use super::target;
 use crate::connect::CommandContext;
@@ -25,6 +26,7 @@ Examples:
   revoada history                       the changes of the nodes' roles
   revoada history -o json
   revoada history ConfigMap/web         who changed it, when, and what
+  revoada history job/shop              the same as `revoada job history shop`
   revoada history deploy web -n prod -o json
 
 `revoada chain --help` explains how somebody else can verify the role changes.
@@ -42,6 +44,9 @@ pub struct HistoryArguments {
 pub async fn run(context: &CommandContext, arguments: HistoryArguments) -> CommandOutcome {
     if let Some(kind) = &arguments.kind {
         let namespace = arguments.namespace.as_deref();
+        if let Some(named) = named_job(context, kind, arguments.name.as_ref(), namespace).await? {
+            return Box::pin(job::history::run(context, &named)).await;
+        }
         let target = versioned_target(context, kind, arguments.name.as_ref(), namespace).await?;
         let versions = context.call(async |client| client.versions(&target).await).await;
         let versions = explain_absence(context, kind, namespace, versions).await?;
@@ -54,6 +59,18 @@ pub async fn run(context: &CommandContext, arguments: HistoryArguments) -> Comma
     let device = context.out.device();
     context.out.value(&history, || render(&history, device))?;
     Ok(CommandExit::Done)
+}
+
+/// Returns the job that the arguments name; none if they name a resource.
+pub async fn named_job(
+    context: &CommandContext,
+    kind: &KindArgument,
+    name: Option<&String>,
+    namespace: Option<&str>,
+) -> Result<Option<NamedJob>, CliError> {
+    let name = kind.needs_name(name)?;
+    let is_job = documents::is_meant(context, &kind.typed).await?;
+    Ok(is_job.then(|| NamedJob::new(&name, namespace)))
 }
 
 /// Returns the address of a resource that may be deleted.
@@ -82,9 +99,6 @@ pub async fn explain_absence<T>(
     };
     Err(if error.failure.message.starts_with("there is no route") {
         error.hint("this node is older than 0.5.0, and records no versions")
-    } else if documents::is_meant(context, &kind.typed).await.unwrap_or(false) {
-        CliError::new(ErrorKind::NotFound, "only Nomad's API has the versions of jobs")
-            .hint("use `nomad job history` and `nomad job revert`; `revoada job env` prints their environment")
     } else if kind.means("Cluster") {
         CliError::new(ErrorKind::NotFound, "the cluster keeps no versions of its declaration")
             .hint("`revoada get Cluster` prints it, `apply` changes it, and `audit --kind Cluster` shows who did")

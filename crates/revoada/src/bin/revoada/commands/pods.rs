@@ -20,9 +20,10 @@ use crate::failure::{CliError, CommandExit, CommandOutcome};
 /// A container of a Pod, or tasks of a job.
 #[derive(Debug, Args)]
 pub struct OfPod {
-    /// Name of a Pod; or pod/NAME, job/NAME, deployment/NAME or statefulset/NAME
+    /// Name of a job or a Pod; or job/NAME, pod/NAME, deployment/NAME or statefulset/NAME
+    #[arg(value_name = "JOB")]
     pub pod: String,
-    /// Container, task or Compose service, if there are several
+    /// Compose service, task or container, if there are several
     #[arg(short = 'c', long, visible_alias = "task", value_name = "NAME")]
     pub container: Option<String>,
     /// Group of the job
@@ -31,9 +32,48 @@ pub struct OfPod {
     /// Allocation of the job, by id prefix
     #[arg(long, value_name = "ID")]
     pub alloc: Option<String>,
-    /// Namespace of the Pod or the job [default: default]
+    /// Namespace of the job or the Pod [default: default]
     #[arg(short = 'n', long, value_name = "NS")]
     pub namespace: Option<String>,
+}
+
+impl OfPod {
+    /// Takes the service that the argument after the job names.
+    pub fn select(&mut self, service: Option<String>) {
+        self.container = service.or(self.container.take());
+    }
+}
+
+/// The arguments of `job logs`, where the second one is a service.
+#[derive(Debug, Args)]
+pub struct JobLogsArguments {
+    #[command(flatten)]
+    of: OfPod,
+    /// Compose service or task; the same as -c [default: all]
+    #[arg(conflicts_with = "container")]
+    service: Option<String>,
+    /// Waits for new lines, and prints them
+    #[arg(short = 'f', long)]
+    follow: bool,
+    /// Prints only the last N lines
+    #[arg(long, value_name = "N")]
+    tail: Option<usize>,
+}
+
+impl From<JobLogsArguments> for LogsArguments {
+    fn from(mut arguments: JobLogsArguments) -> Self {
+        arguments.of.select(arguments.service);
+        if !arguments.of.pod.contains('/') {
+            arguments.of.pod.insert_str(0, "job/");
+        }
+        Self {
+            of: arguments.of,
+            program: None,
+            follow: arguments.follow,
+            tail: arguments.tail,
+            timestamps: false,
+        }
+    }
 }
 
 /// Prints the log of a job, Pod, node or Kubernetes component
@@ -41,7 +81,7 @@ pub struct OfPod {
 #[command(after_help = "\
 Examples:
   revoada logs job/web -f                    all current and future tasks
-  revoada logs job/shop -c db --tail 20      one task, or one Compose service
+  revoada logs shop db --tail 20             one Compose service, or one task
   revoada logs web                           the Pod web
   revoada logs web -c proxy -f --tail 20
   revoada logs node/node-1 -f --tail 20      the node's own log, last 20 lines
@@ -53,8 +93,8 @@ node with --endpoint. With node/NAME, -n means --tail, as in journalctl.")]
 pub struct LogsArguments {
     #[command(flatten)]
     pub of: OfPod,
-    /// Kubernetes component; the first argument is then the name of a node
-    #[arg(value_name = "COMPONENT", conflicts_with_all = ["container", "group", "alloc", "namespace", "timestamps"])]
+    /// Compose service or task, the same as -c; or a Kubernetes component, after the name of its node
+    #[arg(value_name = "SERVICE", conflicts_with_all = ["container", "timestamps"])]
     pub program: Option<String>,
     /// Waits for new lines, and prints them
     #[arg(short = 'f', long)]
@@ -71,23 +111,39 @@ pub struct LogsArguments {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  revoada exec job/shop -c db -- pg_isready
+  revoada exec shop db -- pg_isready
+  revoada exec shop db -it -- psql -U postgres     with a terminal
   revoada exec web -- nginx -t
   revoada exec web -i -- sh -c 'cat > /tmp/x' < x
 
-The exit code is that of the command.")]
+The exit code is that of the command. `revoada run` starts a new container
+instead.")]
 pub struct ExecArguments {
     #[command(flatten)]
     pub of: OfPod,
+    /// Compose service or task, if the job has several; the same as -c
+    #[arg(conflicts_with = "container")]
+    pub service: Option<String>,
     /// Passes stdin to the command
-    #[arg(short = 'i', long)]
+    #[arg(short = 'i', long, alias = "interactive")]
     pub stdin: bool,
+    /// Gives the command a terminal; -it is for a shell
+    #[arg(short = 't', long)]
+    pub tty: bool,
     /// Command to run, after --
     #[arg(last = true, required = true, value_name = "COMMAND")]
     pub command: Vec<String>,
 }
 
-pub async fn logs(context: &CommandContext, arguments: &LogsArguments) -> CommandOutcome {
+pub async fn logs(context: &CommandContext, mut arguments: LogsArguments) -> CommandOutcome {
+    // Only a cluster with Kubernetes has components, and it runs no jobs.
+    if arguments.program.is_some()
+        && !arguments.of.pod.starts_with("node/")
+        && WorkRunners::of(context).await.is_ok_and(WorkRunners::has_jobs)
+    {
+        arguments.of.select(arguments.program.take());
+    }
+    let arguments = &arguments;
     let OfPod {
         pod,
         container,
@@ -103,6 +159,11 @@ pub async fn logs(context: &CommandContext, arguments: &LogsArguments) -> Comman
         return node_logs::run(context, node, of_node(arguments, wanted)?).await;
     }
     if let Some(program) = &arguments.program {
+        if arguments.of.group.is_some() || arguments.of.alloc.is_some() || namespace.is_some() {
+            return Err(CliError::invalid(
+                "the log of a Kubernetes component takes no --group, --alloc or -n",
+            ));
+        }
         return program_logs::run(context, pod, program, wanted).await;
     }
     if let Some(chosen) = ChosenTasks::find(context, &arguments.of).await? {
@@ -148,7 +209,9 @@ fn of_node(arguments: &LogsArguments, wanted: LogOptions) -> Result<LogOptions, 
     })
 }
 
-pub async fn exec(context: &CommandContext, arguments: &ExecArguments) -> CommandOutcome {
+pub async fn exec(context: &CommandContext, mut arguments: ExecArguments) -> CommandOutcome {
+    arguments.of.select(arguments.service.take());
+    let arguments = &arguments;
     let OfPod {
         pod,
         container,
@@ -157,6 +220,10 @@ pub async fn exec(context: &CommandContext, arguments: &ExecArguments) -> Comman
     } = &arguments.of;
     if let Some(chosen) = ChosenTasks::find(context, &arguments.of).await? {
         return Box::pin(job::exec::run(context, &chosen, arguments)).await;
+    }
+    if arguments.tty {
+        let hint = "leave out -t, or use `kubectl exec` or the engine's `exec` on the Pod's machine";
+        return Err(CliError::new(ErrorKind::Unsupported, "only the tasks of jobs can get a terminal").hint(hint));
     }
     let pod = pod_name(pod)?;
     let namespace = namespace.as_deref().unwrap_or_default();

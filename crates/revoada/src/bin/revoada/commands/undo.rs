@@ -5,7 +5,8 @@ use std::io::{self, IsTerminal as _};
 use clap::Args;
 use revoada::client::versions::{UndoChange, UndoneChange};
 
-use super::history::{changed_by, explain_absence, versioned_target};
+use super::history::{changed_by, explain_absence, named_job, versioned_target};
+use super::job::rollback::{self, RollbackArguments};
 use super::kinds::KindArgument;
 use super::target::NamespaceArguments;
 use crate::confirm::confirm;
@@ -18,6 +19,7 @@ use crate::output::{OutputDevice, OutputFormat, note, printable, render_differen
 #[command(after_help = "\
 Examples:
   revoada undo ConfigMap/web              shows the difference, and asks
+  revoada undo job/shop                   as `revoada job rollback`, but asks
   revoada undo deploy web -n prod --dry-run
   revoada undo ConfigMap/web --if-revision 42 --yes -o json
 
@@ -49,6 +51,16 @@ pub async fn run(context: &CommandContext, arguments: UndoArguments) -> CommandO
         return Err(out.unsupported(format));
     }
     let namespace = arguments.namespace.namespace.as_deref();
+    if let Some(job) = named_job(context, &arguments.kind, arguments.name.as_ref(), namespace).await? {
+        let arguments = RollbackArguments {
+            job,
+            version: None,
+            dry_run: arguments.dry_run,
+            if_revision: arguments.if_revision,
+            yes: arguments.yes,
+        };
+        return Box::pin(rollback::run(context, arguments, true)).await;
+    }
     let mut request = UndoChange {
         target: versioned_target(context, &arguments.kind, arguments.name.as_ref(), namespace).await?,
         if_revision: arguments.if_revision,

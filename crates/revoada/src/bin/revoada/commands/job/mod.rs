@@ -6,15 +6,22 @@
 pub mod api;
 mod compose_cluster;
 pub mod compose_document;
+mod differences;
 pub mod documents;
 pub mod drain;
 pub mod environment;
 pub mod exec;
+pub mod history;
 pub mod input;
 mod log_text;
 pub mod logs;
+pub mod one_off;
 mod placement;
+pub mod port_forward;
+pub mod rollback;
 pub mod runners;
+pub mod secret;
+mod session;
 mod status;
 pub mod submit;
 pub mod tasks;
@@ -44,6 +51,10 @@ const STARTS_AGAIN: &str = "`revoada apply -f FILE` starts it again";
 Examples:
   revoada job list -A
   revoada job status web                also shows why a task is not running
+  revoada job logs shop web -f          the service web of the job shop
+  revoada job history web               versions, and what each changed
+  revoada job rollback web              returns to the previous version
+  revoada job rollback web 3 --dry-run  shows what version 3 would change
   revoada job stop web
   revoada job scale web 3
   revoada job scale shop api 3          the group api of the job shop
@@ -72,6 +83,13 @@ pub enum JobSubcommand {
     },
     /// Shows the groups, allocations and problems of a job
     Status(NamedJob),
+    /// Prints the output of a job's services
+    Logs(super::pods::JobLogsArguments),
+    /// Shows the versions of a job, and what each has changed
+    History(NamedJob),
+    /// Returns a job to its previous version, or to a named one
+    #[command(aliases = ["revert", "undo"])]
+    Rollback(rollback::RollbackArguments),
     /// Stops a job; keeps its volumes, but empties its sticky disks
     Stop {
         #[command(flatten)]
@@ -137,6 +155,7 @@ pub async fn run(context: &CommandContext, mut arguments: JobArguments) -> Comma
     }
     api::require(context).await?;
     if let JobSubcommand::Status(job)
+    | JobSubcommand::History(job)
     | JobSubcommand::Stop { job, .. }
     | JobSubcommand::Scale { job, .. }
     | JobSubcommand::Restart { job, .. }
@@ -159,6 +178,9 @@ pub async fn run(context: &CommandContext, mut arguments: JobArguments) -> Comma
             .await
         }
         JobSubcommand::Status(job) => status::run(context, &job).await,
+        JobSubcommand::Logs(arguments) => Box::pin(super::pods::logs(context, arguments.into())).await,
+        JobSubcommand::History(job) => Box::pin(history::run(context, &job)).await,
+        JobSubcommand::Rollback(arguments) => Box::pin(rollback::run(context, arguments, false)).await,
         JobSubcommand::Stop { job, purge, yes } => stop(context, &job, purge, yes).await,
         JobSubcommand::Scale { job, words } => scale(context, &job, &words).await,
         JobSubcommand::Restart { job, group, alloc } => {

@@ -164,7 +164,8 @@ async fn lacks_namespace(context: &CommandContext, named: &NamedJob) -> bool {
     matches!(if_found(read), Ok(None))
 }
 
-fn expect_revision(expected: Option<u64>, found: u64) -> Result<(), CliError> {
+/// Returns an error if a job is not at the expected revision.
+pub fn expect_revision(expected: Option<u64>, found: u64) -> Result<(), CliError> {
     match expected.filter(|expected| *expected != found) {
         None => Ok(()),
         Some(expected) => {
@@ -248,7 +249,8 @@ fn is_compose(job: &Job) -> bool {
     job.meta(META_GROUP_NAMES) == Some("true")
 }
 
-fn variable_segments(path: &str) -> Vec<&str> {
+/// Returns the segments of the route of a variable.
+pub fn variable_segments(path: &str) -> Vec<&str> {
     std::iter::once("var").chain(path.split('/')).collect()
 }
 

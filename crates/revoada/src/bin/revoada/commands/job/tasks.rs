@@ -1,4 +1,4 @@
-//! The tasks that `logs` and `exec` name, as in `job/web` or `deployment/web -c proxy`.
+//! The tasks that `logs`, `exec`, `run` and `port-forward` name, as in `job/web` or `deployment/web -c proxy`.
 
 use revoada::client::nomad_answers::{Allocation, Job, JobGroup, TaskState, Whole};
 use revoada_core::error::ErrorKind;
@@ -24,7 +24,8 @@ const KINDS: [(&str, &str, &str); 4] = [
 pub struct DeclaredTask<'a> {
     /// The group that contains it.
     pub group: &'a JobGroup,
-    name: &'a str,
+    /// Its name.
+    pub name: &'a str,
 }
 
 /// Some tasks of a job.
@@ -61,6 +62,28 @@ impl<'a> ChosenTasks<'a> {
             }
         }
         missing.map_or(Ok(None), Err)
+    }
+
+    /// Finds the job that the arguments name, for a command that needs a cluster with jobs.
+    pub async fn require(context: &CommandContext, of: &'a OfPod) -> Result<Self, CliError> {
+        api::require(context).await?;
+        let found = Self::find(context, of).await?;
+        found.ok_or_else(|| NamedJob::new(&of.pod, of.namespace.as_deref()).missing())
+    }
+
+    /// Returns the error if none of the tasks runs.
+    pub fn not_running(&self) -> CliError {
+        let message = format!("no such task of the job {:?} is running", self.named.name);
+        let hint = format!("`revoada job status {}` shows why", self.named.as_arguments());
+        CliError::new(ErrorKind::NotFound, message).hint(hint)
+    }
+
+    /// Returns the error if a command needs one task or one group, and several are chosen.
+    pub fn ambiguous(&self) -> CliError {
+        let mut error = CliError::invalid("the job has several services or tasks; select one with:");
+        let choices = self.declared().map(|task| selecting_flags(&task.group.name, task.name));
+        error.failure.causes = choices.collect();
+        error
     }
 
     fn checked(self) -> Result<Self, CliError> {

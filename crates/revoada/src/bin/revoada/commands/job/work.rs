@@ -68,7 +68,8 @@ impl AppliedWork {
                 let namespace = arguments.namespace.as_deref();
                 let cluster = compose_cluster::ask(context, &document.named(&arguments.compose, namespace)?).await?;
                 let model = document.load(&arguments.compose)?;
-                let job = document.prepare(&model, &arguments.compose, namespace, &cluster)?;
+                let mut job = document.prepare(&model, &arguments.compose, namespace, &cluster)?;
+                super::secret::fill_external(context, &mut job).await?;
                 work.steps.push(ApplyStep::Job(Box::new(job)));
             }
             if let Some(resource) = resource {
