@@ -34,7 +34,7 @@ use crate::settings::AgentSettings;
 use crate::supervisor::halt;
 use crate::supervisor::protocol::LeaseDeadlines;
 use crate::task::AllocationContext;
-use crate::{driver_detection, fingerprint, folders, signals};
+use crate::{cleanup, driver_detection, fingerprint, folders, signals};
 
 /// The first and the longest pause before the agent tries again to kill the tasks of a stray.
 const HALT_RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
@@ -169,6 +169,10 @@ impl NodeAgent {
                 }
             }
         }
+        let shared = Arc::clone(&agent.shared);
+        agent.spawn(Box::pin(async move {
+            shared.detached.run_until_cancelled(cleanup::run(&shared)).await;
+        }));
         drop(tokio::time::timeout(driver_detection::FIRST_WAIT_MAX, first).await);
         Ok(agent)
     }
@@ -383,7 +387,7 @@ impl NodeAgent {
         self.shared.runner(id).map(|runner| runner.checks()).unwrap_or_default()
     }
 
-    /// Deletes the folder of an allocation that has ended, or of all those.
+    /// Deletes the folder of an allocation that has ended; or those of all, with the stray containers and the unused images.
     pub(crate) async fn collect(&self, id: Option<WorkId>) -> Result<(), String> {
         if let Some(id) = id {
             return self.known(id)?.collect().await;
@@ -392,6 +396,7 @@ impl NodeAgent {
         for runner in self.shared.all_runners().iter().filter(|runner| runner.is_garbage()) {
             result = result.and(runner.collect().await);
         }
+        Box::pin(cleanup::collect_now(&self.shared)).await;
         result
     }
 

@@ -5,21 +5,29 @@
 //! would land in the task's log instead of its events.
 
 pub(crate) mod arguments;
+mod attachment;
 mod bind_copies;
 mod connections;
 mod credentials;
 pub(crate) mod engine;
 mod environment;
+pub(crate) mod host_gateway;
 pub(crate) mod identity;
 pub(crate) mod images;
+mod leftovers;
 pub(crate) mod mounts;
 pub(crate) mod options;
+pub(crate) mod own_program;
+pub(crate) mod podman;
 mod ports;
 mod private_images;
+mod pull_failure;
+pub(crate) mod pulled_images;
 mod pulls;
 mod sources;
 #[cfg(test)]
 mod tests;
+mod trust_rules;
 mod usage;
 mod volume_files;
 mod volume_folders;
@@ -29,7 +37,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -37,17 +45,17 @@ use futures::future::BoxFuture;
 use revoada_net::backoff::Backoff;
 use revoada_net::byte_stream::ByteStream;
 use revoada_scheduler::{AllocatedPort, DriverHealth, StringMap};
-use rustix::fs::Mode;
-use rustix::io::Errno;
 use tokio::sync::OnceCell;
 
 use self::engine::{CHANGE_TIME, EngineCallError, EngineClient};
 use self::environment::EngineVariables;
+use self::images::PresentImage;
 use self::options::ContainerOptions;
+use self::pulled_images::ImageUses;
 use self::pulls::ImagePulls;
 use crate::driver::{
-    AllocationResources, CommandLine, ContainerControl, RunningTask, TaskDriver, TaskLaunch, TaskProgress,
-    TaskSetupError, TaskUsage, WantedVolume,
+    AllocationResources, CommandLine, RunningTask, TaskDriver, TaskLaunch, TaskProgress, TaskSetupError, TaskUsage,
+    WantedVolume,
 };
 use crate::settings::AgentSettings;
 use crate::task::{AllocationContext, TaskContext};
@@ -58,8 +66,8 @@ const DRIVER_NAMES: [&str; 2] = ["docker", "podman"];
 const ENV_FILE: &str = "env";
 /// The file there with the first process and the id of the task's container.
 const PROCESS_FILE: &str = "process";
-/// The named pipe there that is the input of an interactive container.
-const INPUT_FILE: &str = "input";
+/// The folder with the agent's files about the containers of an allocation, in the allocation's runtime folder.
+const CONTAINERS_FOLDER: &str = "containers";
 
 /// The first and the longest pause of a task that waits for the engine.
 const ENGINE_RETRY: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(3));
@@ -72,6 +80,11 @@ pub(crate) struct ContainerDrivers {
     /// The first engine that answers stays, because it has the containers.
     engine: OnceCell<Arc<EngineClient>>,
     pulls: ImagePulls,
+    image_uses: ImageUses,
+    /// The containers of an allocation could not be deleted, so a sweep is due.
+    pub has_strays: AtomicBool,
+    /// Held while leftovers are deleted.
+    cleaning: tokio::sync::Mutex<()>,
 }
 
 /// The result of a check of the engine.
@@ -95,6 +108,9 @@ impl ContainerDrivers {
             env,
             engine: OnceCell::new(),
             pulls: ImagePulls::default(),
+            image_uses: ImageUses::default(),
+            has_strays: AtomicBool::new(false),
+            cleaning: tokio::sync::Mutex::default(),
         })
     }
 
@@ -130,7 +146,8 @@ impl ContainerDrivers {
                             .insert(format!("driver.{name}{suffix}"), value.to_owned());
                     }
                 }
-                if was_found { self.problem_of(engine).await } else { None }
+                let problem = if was_found { self.problem_of(engine).await } else { None };
+                problem.or_else(|| engine.confinement_problem(&self.settings.folder))
             }
         };
         let health = DriverHealth {
@@ -173,20 +190,43 @@ impl ContainerDrivers {
         Arc::clone(self) as _
     }
 
-    /// Deletes the containers of an allocation whose tasks have ended.
-    pub async fn release(&self, allocation: &AllocationContext) {
+    /// Deletes the containers of an allocation whose tasks have ended. Returns false if some may be left.
+    pub async fn release(&self, allocation: &AllocationContext) -> bool {
         let files = allocation_files(allocation);
         let has_containers = blocking(move || {
             let tasks = std::fs::read_dir(files).map_err(unwritable)?;
             tasks.flatten().for_each(|task| mounts::unpin(&task.path()));
             Ok(())
         });
-        if has_containers.await.is_ok()
-            && let Ok(engine) = self.engine().await
-            && let Err(error) = engine.remove_labelled(&identity::allocation_label(allocation)).await
-        {
-            tracing::warn!(allocation = %allocation.allocation.id, %error, "cannot delete the containers of an allocation");
+        if has_containers.await.is_err() {
+            return true;
         }
+        let Ok(engine) = self.engine().await else { return false };
+        let removed = engine.remove_labelled(&identity::allocation_label(allocation)).await;
+        if let Err(error) = &removed {
+            let id = allocation.allocation.id;
+            tracing::warn!(allocation = %id, %error, "cannot delete the containers of an allocation yet");
+        }
+        removed.is_ok()
+    }
+
+    /// Returns the image for a start of a task. A service of a Compose file keeps that of its first start.
+    async fn image_of(
+        &self,
+        engine: &Arc<EngineClient>,
+        task: &TaskContext,
+        progress: TaskProgress<'_>,
+    ) -> Result<PresentImage, TaskSetupError> {
+        let earlier = match task.of.has_group_names() {
+            true => pulled_images::of_last_start(engine, task).await?,
+            false => None,
+        };
+        let image = match earlier {
+            Some(image) => image,
+            None => Box::pin(self.pulls.ensure(engine, task, progress)).await?,
+        };
+        self.image_uses.note(task, &image).await?;
+        Ok(image)
     }
 
     async fn create_container(
@@ -209,7 +249,7 @@ impl ContainerDrivers {
         }
         let (own_engine, own_task) = (Arc::clone(&engine), task.clone());
         blocking(move || begin_files(&own_engine, &own_task).map_err(unwritable)).await?;
-        let image = Box::pin(self.pulls.ensure(&engine, task, progress)).await?;
+        let image = self.image_of(&engine, task, progress).await?;
         let kept = mounts::kept_folders(task, &image.data_folders).map_err(invalid)?;
         if !kept.is_empty() {
             progress(format!(
@@ -232,9 +272,12 @@ impl ContainerDrivers {
         Box::pin(volume_folders::prepare(&engine, task, &volumes, &mut flags, progress)).await?;
         let copies = bind_copies::BindCopies::parse(task).map_err(invalid)?;
         Box::pin(copies.write(task)).await?;
-        let (own_engine, own_task, image_id) = (Arc::clone(&engine), task.clone(), image.id);
+        if engine.is_podman {
+            Box::pin(podman::add_defaults(&engine, task, &image, &mut flags)).await?;
+        }
+        let (own_engine, own_task, image_id) = (Arc::clone(&engine), task.clone(), image.id.clone());
         let command = blocking(move || {
-            mounts::add_flags(&own_task, hosts, &volumes, &mut flags).map_err(invalid)?;
+            mounts::add_flags(&own_task, own_engine.is_podman, hosts, &volumes, &mut flags).map_err(invalid)?;
             creation(&own_engine, &own_task, flags, variables, &image_id)
         })
         .await?;
@@ -244,14 +287,13 @@ impl ContainerDrivers {
         drop(tokio::fs::remove_file(task_files(task).join(ENV_FILE)).await);
         let id = created?;
         Box::pin(copies.give_to_user(&engine, task, &id, progress)).await?;
+        if engine.is_podman {
+            Box::pin(podman::create_working_directory(&engine, task, &image, &id)).await?;
+        }
         Ok(TaskLaunch {
-            run: attachment(&engine, task, &id)?,
+            run: attachment::start(&engine, task, &id)?,
             stop_signal: image.stop_signal,
-            container: Some(ContainerControl {
-                signal: engine.command(&["kill", "--signal={signal}", &id]),
-                remove: engine.removal(&[&id]),
-                id,
-            }),
+            container: Some(attachment::control(&engine, task, id)),
         })
     }
 
@@ -291,7 +333,14 @@ impl TaskDriver for ContainerDrivers {
             if !self.engine.initialized() {
                 self.wait_for_engine(progress).await;
             }
-            let created = Box::pin(self.create_container(task, resources, progress)).await;
+            let mut created = Box::pin(self.create_container(task, resources, progress)).await;
+            // A node that shares the engine may have deleted the image as unused just now.
+            if created
+                .as_ref()
+                .is_err_and(|error| images::reports_absence(&error.message))
+            {
+                created = Box::pin(self.create_container(task, resources, progress)).await;
+            }
             if !(created.as_ref().is_err_and(|error| error.is_recoverable) && self.wait_for_engine(progress).await) {
                 return created;
             }
@@ -343,7 +392,9 @@ async fn ping(engine: &EngineClient) -> Result<String, EngineCallError> {
 fn begin_files(engine: &EngineClient, task: &TaskContext) -> io::Result<()> {
     let files = task_files(task);
     mounts::unpin(&files);
-    drop(std::fs::remove_file(files.join(PROCESS_FILE)));
+    for name in [PROCESS_FILE, attachment::OUT_OF_MEMORY_FILE] {
+        drop(std::fs::remove_file(files.join(name)));
+    }
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(files)?;
     engine.record(&task.of.settings.folder)
 }
@@ -366,27 +417,6 @@ fn creation(
     command.arguments.extend(flags.0.into_iter().chain(program));
     command.env.extend(variables.forwarded);
     Ok(command)
-}
-
-/// Returns the command that starts a container, and has its output and its exit code.
-fn attachment(engine: &EngineClient, task: &TaskContext, id: &str) -> Result<CommandLine, TaskSetupError> {
-    let options = ContainerOptions(&task.spec.config);
-    let has_pipe = options.flag("interactive").map_err(invalid)? && !options.flag("tty").map_err(invalid)?;
-    if !(engine.is_podman && has_pipe) {
-        return Ok(engine.command(&["start", "--attach", id]));
-    }
-    // podman closes the container's input at the end of its own. A pipe that its reader also has open for writing never ends.
-    let pipe = task_files(task).join(INPUT_FILE);
-    match rustix::fs::mkfifoat(rustix::fs::CWD, &pipe, Mode::RUSR | Mode::WUSR) {
-        Ok(()) | Err(Errno::EXIST) => {}
-        Err(error) => return Err(unwritable(error.into())),
-    }
-    let (pipe, program) = (pipe.to_string_lossy(), engine.program.to_string_lossy());
-    let script = r#"exec "$1" start --attach --interactive "$2" <>"$3""#;
-    Ok(CommandLine {
-        program: "/bin/sh".into(),
-        ..engine.command(&["-c", script, "sh", &program, id, &pipe])
-    })
 }
 
 /// Runs a command that creates a container with these published ports, and returns its id. A container that a crash has left
@@ -416,7 +446,7 @@ pub(crate) async fn create(
 
 /// Returns the folder with the agent's files about the containers of an allocation.
 pub(crate) fn allocation_files(of: &AllocationContext) -> PathBuf {
-    of.runtime.join("containers")
+    of.runtime.join(CONTAINERS_FOLDER)
 }
 
 /// Returns the folder with the agent's files about a task's container.

@@ -50,6 +50,12 @@ pub(crate) struct ContainerControl {
     pub signal: CommandLine,
     /// Kills and deletes the container. It runs after every end of `run`, and succeeds if there is none.
     pub remove: CommandLine,
+    /// Succeeds if the kernel has killed a process of the container for lack of memory. It runs before `remove`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub check_memory: Option<CommandLine>,
+    /// Takes the place of `run` if that ends while the container runs on, as it does when Docker restarts with `live-restore`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub attach_again: Option<CommandLine>,
     /// The container's full id. It is in `/proc/PID/cgroup` or `/proc/PID/mountinfo` of its processes.
     pub id: String,
 }

@@ -169,7 +169,11 @@ pub(crate) fn task_context(
         .iter()
         .flat_map(|parameters| &parameters.meta_optional);
     let absent = optional.map(|key| (key, ""));
-    let given = job.meta.iter().chain(&of.group.meta).chain(&spec.meta);
+    let of_task = spec
+        .meta
+        .iter()
+        .filter(|(key, _)| *key != revoada_scheduler::META_IMAGE);
+    let given = job.meta.iter().chain(&of.group.meta).chain(of_task);
     for (key, value) in absent.chain(given.map(|(key, value)| (key, value.as_str()))) {
         let value = builder.replace(value);
         meta.extend([key.to_uppercase(), key.clone()].map(|key| (format!("NOMAD_META_{key}"), value.clone())));

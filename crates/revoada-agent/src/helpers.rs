@@ -1,15 +1,16 @@
 //! The entry points of processes that have no agent: the hidden command `revoada task`, and the end of a node's tasks.
 
 use std::ffi::OsString;
-use std::io;
+use std::io::{self, Write as _};
+use std::os::unix::process::CommandExt as _;
 use std::path::Path;
-use std::process::ExitCode;
+use std::process::{Command, ExitCode};
 
 use revoada_core::error::ErrorChain;
 
 use crate::hooks::{network, volumes};
 use crate::supervisor::{self, guard, halt};
-use crate::{confinement, containers, folders};
+use crate::{cgroups, confinement, containers, folders};
 
 /// Runs the hidden command `revoada task`: a supervisor or another process of the agent. Call it before any thread is
 /// started, and before any file is opened: it closes all descriptors but the standard three.
@@ -17,6 +18,11 @@ pub fn helper_main(arguments: &[OsString]) -> ExitCode {
     let (name, rest) = arguments.split_first().unzip();
     let result = match (name.and_then(|name| name.to_str()), rest.unwrap_or_default()) {
         (Some("network"), rest) => return network::holder_main(rest),
+        (Some("hosts"), []) => writeln!(io::stdout(), "{}", network::holder::describe()),
+        (Some("detached"), [program, rest @ ..]) => {
+            cgroups::leave_service();
+            Err(Command::new(program).args(rest).exec())
+        }
         (Some("enter"), rest) => return confinement::enter_main(rest),
         (Some("supervise"), [folder]) => supervisor::supervise_main(folder.as_ref()),
         (Some("guard"), [device]) => guard::guard_main(device.as_ref()),

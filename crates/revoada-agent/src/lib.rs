@@ -11,6 +11,7 @@ mod allocation;
 mod artifacts;
 mod cgroups;
 mod checks;
+mod cleanup;
 mod clock;
 mod confined;
 mod confinement;

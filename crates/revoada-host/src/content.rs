@@ -7,6 +7,8 @@ mod login;
 mod needs;
 mod peers;
 #[cfg(feature = "jobs")]
+mod pushed_tags;
+#[cfg(feature = "jobs")]
 mod untrusted;
 
 use std::io;
@@ -107,6 +109,15 @@ impl NodeContent {
     /// Returns the blobs and records.
     pub fn service(&self) -> &ContentService {
         &self.service
+    }
+
+    /// Returns the tags of the cluster's own repositories, for the versions of jobs.
+    #[cfg(feature = "jobs")]
+    pub fn pushed_tags(&self) -> Arc<dyn revoada_jobs::PushedTags> {
+        Arc::new(pushed_tags::RegistryTags {
+            content: self.service.clone(),
+            port: self.address.map(|address| address.port()),
+        })
     }
 
     /// Gives untrusted nodes the images of their work.

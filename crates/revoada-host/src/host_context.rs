@@ -29,6 +29,9 @@ pub(crate) struct HostContext<'a> {
     /// The etcd API, if the node serves it.
     pub etcd: Option<EtcdRequestHandler>,
     pub gateway: KubernetesGateway,
+    /// The tags of the cluster's registry, once the content has started.
+    #[cfg(feature = "jobs")]
+    pub tags: Option<Arc<dyn revoada_jobs::PushedTags>>,
     /// The hooks that subsystems add for the agent, in the order in which they prepare an allocation.
     #[cfg(feature = "jobs")]
     pub hooks: Vec<Arc<dyn revoada_jobs::AllocationHook>>,

@@ -90,6 +90,7 @@ impl NodeJobs {
             clock_ms: node.clock_ms.clone(),
             entropy: node.entropy.clone(),
             metrics: host.metrics.clone(),
+            tags: host.tags.take(),
             stale: revoada_jobs::StaleReads::default(),
         };
         let mut jobs = Self::start_agent(place, Some(leader)).await?;

@@ -29,6 +29,10 @@ pub(crate) async fn start(
     let content = list.add_if(crate::content::NodeContent::start(node, host).await?);
     #[cfg(feature = "content")]
     list.add(crate::rollout::NodeRollout::new(node, host, content.as_deref()));
+    #[cfg(all(feature = "content", feature = "jobs"))]
+    if let Some(content) = &content {
+        host.tags = Some(content.pushed_tags());
+    }
     #[cfg(not(feature = "content"))]
     if let Some(why) = crate::served::unserved_content(node.cluster_file.declaration()) {
         tracing::warn!("{why}");

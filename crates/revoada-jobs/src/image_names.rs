@@ -80,6 +80,13 @@ fn lets_node_choose(before: &str, variable: &str, value: &str) -> bool {
     is_reported && (!is_word || before.is_empty() || before.ends_with('/'))
 }
 
+/// Returns the image of a task as far as its job decides it; none if it has none, or if the name depends on its node.
+pub(crate) fn image_of(job: &JobDocument, group: &TaskGroup, task: &TaskSpec) -> Option<String> {
+    let node = None;
+    PlacedTask { job, group, task, node }.image()
+}
+
+/// Adds the images of a group's tasks: their names, and the digests that the version records for those.
 fn add_group(
     job: &JobDocument,
     group: &TaskGroup,
@@ -87,9 +94,12 @@ fn add_group(
     counts: &dyn Fn(&TaskSpec) -> bool,
     images: &mut BTreeSet<String>,
 ) {
-    let placed = |task| PlacedTask { job, group, task, node };
-    let tasks = group.tasks.iter().filter(|task| counts(task));
-    images.extend(tasks.filter_map(|task| placed(task).image()));
+    for task in group.tasks.iter().filter(|task| counts(task)) {
+        if let Some(image) = (PlacedTask { job, group, task, node }).image() {
+            images.extend(task.recorded_image(&image).map(str::to_owned));
+            images.insert(image);
+        }
+    }
 }
 
 /// Returns true if a task of an allocation may still be started. After a stop, only one with the hook `poststop` is.

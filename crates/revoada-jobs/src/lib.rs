@@ -10,6 +10,7 @@ mod assignment;
 mod caller;
 mod forwarding;
 mod heartbeat;
+mod image_digests;
 mod image_names;
 mod images;
 mod leader;
@@ -22,6 +23,7 @@ mod stale;
 mod successor;
 
 pub use forwarding::NOMAD_PATH;
+pub use image_digests::PushedTags;
 pub use images::images_of_jobs;
 pub use leader::{LeaderSettings, StaleReads};
 pub use message::nomad_refusal;

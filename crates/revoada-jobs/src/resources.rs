@@ -17,12 +17,13 @@ use revoada_scheduler::JobResource;
 use revoada_store::access::AccessControl;
 use revoada_store::versions::ResourceVersions;
 use revoada_store::{
-    ApplyRequest, ApplyResult, BackendHealth, Capabilities, DeleteResult, LazyResource, ListRequest, ReadOptions,
-    ResourcePage, RestoreResult, SnapshotResult, StoreBackend, StoreError, StoredResource, WatchRequest, WatchStream,
+    ApplyAction, ApplyRequest, ApplyResult, BackendHealth, Capabilities, DeleteResult, LazyResource, ListRequest,
+    ReadOptions, ResourcePage, RestoreResult, SnapshotResult, StoreBackend, StoreError, StoredResource, WatchRequest,
+    WatchStream,
 };
 
 use crate::leader::LeaderSettings;
-use crate::message::{ResourceJob, encode, path, post, read_body};
+use crate::message::{ResourceJob, encode, path, post, read_body, read_json};
 use crate::service::JobsService;
 
 impl JobsService {
@@ -137,7 +138,7 @@ impl RunningBackend {
             jobs.push((position, self.job_of(resource, &request.resources).await?));
         }
         let dry_run = request.dry_run;
-        let results = self.inner.apply(request).await?;
+        let mut results = self.inner.apply(request).await?;
         for (position, mut job) in jobs.into_iter().filter(|_| !dry_run) {
             job.resource.revision = results[position].revision;
             let body = encode(&job);
@@ -152,6 +153,11 @@ impl RunningBackend {
                     "all resources are stored, but the jobs of {reference} and of later resources may not have been \
                      submitted ({why}): apply them again"
                 )));
+            }
+            // The same resource has a new job after a push of its image. An older leader answers without a body.
+            let is_changed = read_json(answer.into_body()).await.unwrap_or(false);
+            if is_changed && results[position].action == ApplyAction::Unchanged {
+                results[position].action = ApplyAction::Updated;
             }
         }
         Ok(results)

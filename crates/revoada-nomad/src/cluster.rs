@@ -6,7 +6,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use axum::extract::Request;
 use axum::response::Response;
-use revoada_scheduler::{WorkCommand, WorkId, WorkOutcome, WorkRefused, WorkState};
+use revoada_scheduler::{JobDocument, WorkCommand, WorkId, WorkOutcome, WorkRefused, WorkState};
 use tokio::sync::watch;
 
 /// This node does not lead any more, or has no majority. Nothing was changed.
@@ -63,6 +63,12 @@ pub trait JobsCluster: Send + Sync {
 
     /// Executes a command, and returns when it is committed together with the scheduler's reaction.
     async fn execute(&self, command: WorkCommand) -> Result<WorkOutcome, WorkFailure>;
+
+    /// Returns a job that is about to be submitted, with the digests that its images have in the cluster's registry. A cluster
+    /// without a registry returns it as it is.
+    async fn with_image_digests(&self, job: JobDocument) -> Result<JobDocument, WorkFailure> {
+        Ok(job)
+    }
 
     /// Sends a request to the agent of a node, which trusts it. Both bodies are streams.
     async fn ask_agent(&self, node: WorkId, request: Request) -> std::io::Result<Response>;

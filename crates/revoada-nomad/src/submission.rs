@@ -159,6 +159,7 @@ pub(crate) async fn register(call: &mut NomadCall, body: Body, path_id: Option<&
         // A caller who may only create, or only update, must not do the other because the job came or went meanwhile.
         false => (!may(AccessVerb::Create) || !may(AccessVerb::Update)).then_some(present_index),
     };
+    let job = call.cluster().with_image_digests(job).await?;
     let registration = JobRegistration {
         job,
         source: source_of(&mut fields, &mut warnings)?,
@@ -192,6 +193,7 @@ pub(crate) async fn plan(call: &mut NomadCall, body: Body, path_id: &str) -> Nom
     call.require_all(&needed).await?;
     let AdmittedJob { job, warnings } = submitted.admitted?;
     require_pool(&state, &job)?;
+    let job = call.cluster().with_image_digests(job).await?;
     let (with_diff, now_ns, index) = (submitted.fields.flag("Diff")?, call.cluster().now_ns(), state.index());
     let plan = move || plan_of(&state, job, with_diff, now_ns);
     let plan = call.server.offload(Box::new(plan)).await?;

@@ -112,8 +112,10 @@ impl ParsedManifest {
             serde_json::from_slice(&bytes).map_err(|error| invalid(format!("{:.300}", error.to_string())))?;
         let media_type = document.checked_type(stated)?;
         let layers = document.layers.iter().flatten().map(OciDescriptor::as_layer);
-        let blobs = distinct(document.config.iter().map(OciDescriptor::as_part).chain(layers));
-        let manifests = distinct(document.manifests.iter().flatten().map(OciDescriptor::as_part));
+        let (cached, manifests): (Vec<_>, Vec<_>) = document.manifests.iter().flatten().partition(|one| one.is_blob());
+        let others = document.config.iter().chain(cached).map(OciDescriptor::as_part);
+        let blobs = distinct(others.chain(layers));
+        let manifests = distinct(manifests.into_iter().map(OciDescriptor::as_part));
         if blobs.len() + manifests.len() > MANIFEST_PARTS_MAX {
             return Err(invalid(format!("it has more than {MANIFEST_PARTS_MAX} parts")));
         }
@@ -207,6 +209,16 @@ impl ManifestDocument {
 }
 
 impl OciDescriptor {
+    /// Returns true for the entries of an index with which BuildKit lists the blobs of a build cache.
+    fn is_blob(&self) -> bool {
+        let kinds = [
+            "application/vnd.buildkit.cacheconfig.",
+            "application/vnd.oci.image.layer.",
+            "application/vnd.docker.image.rootfs.",
+        ];
+        kinds.iter().any(|kind| self.media_type.starts_with(kind))
+    }
+
     fn as_part(&self) -> ManifestPart {
         ManifestPart {
             digest: self.digest,

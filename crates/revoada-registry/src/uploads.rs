@@ -86,6 +86,17 @@ impl OpenUploads {
         Ok(upload)
     }
 
+    /// Ends the uploads of the users for whom `exists` returns false.
+    pub fn end_those_of_removed_users(&self, exists: impl Fn(&str) -> bool) {
+        self.open.lock().retain(|_, upload| {
+            let stays = exists(&upload.user);
+            if !stays {
+                upload.interrupt.lock().cancel();
+            }
+            stays
+        });
+    }
+
     /// Returns an upload of this user in this repository.
     pub fn find(&self, id: &str, user: &str, repository: &str) -> Result<Arc<BlobUpload>, RegistryError> {
         let upload = self.open.lock().get(id).cloned();

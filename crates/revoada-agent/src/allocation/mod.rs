@@ -21,6 +21,7 @@ mod task_runner;
 use std::future::pending;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -206,6 +207,11 @@ impl AllocationRunner {
         }
     }
 
+    /// Returns true if nothing of the allocation runs any more.
+    pub fn has_ended(&self) -> bool {
+        self.read(&|board| board.progress.is_over)
+    }
+
     /// Waits until nothing of the allocation runs any more.
     pub async fn ended(&self) {
         self.until(&|board| board.progress.is_over).await;
@@ -272,11 +278,13 @@ impl AllocationRunner {
         if !self.read(&|board| board.progress.is_over) {
             self.work().await;
             let context = self.context();
-            drop(timeout(RELEASE_TIME_MAX, Box::pin(self.agent.containers.release(&context))).await);
+            let released = timeout(RELEASE_TIME_MAX, Box::pin(self.agent.containers.release(&context))).await;
             self.agent.hooks.release(&context).await;
             // The secrets go with their file systems.
             task::blocking(move || folders::unmount_below(&context.folder)).await;
             self.change(&mut |board| board.progress.is_over = true);
+            let has_strays = &self.agent.containers.has_strays;
+            has_strays.fetch_or(released != Ok(true), Ordering::Relaxed);
         }
         self.until_unwanted().await;
         while let Some(successor) = self.data_successor() {
@@ -286,7 +294,8 @@ impl AllocationRunner {
         }
         let runner = Arc::clone(self);
         let deleted = task::blocking(move || {
-            runner.files.lock().is_deleted = true;
+            let mut files = runner.files.lock();
+            files.is_deleted = true;
             let context = runner.context();
             folders::delete(&context.folder).and(folders::delete(&context.runtime))
         });

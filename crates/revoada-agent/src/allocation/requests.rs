@@ -108,13 +108,17 @@ impl AllocationRunner {
     }
 
     /// Deletes its folder. Its record stays while it is assigned, so that it does not start again.
-    pub async fn collect(&self) -> Result<(), String> {
+    pub async fn collect(self: &Arc<Self>) -> Result<(), String> {
         if !self.read(&|board| board.progress.is_over) || self.data_successor().is_some() {
             return Err("No such allocation on client, or allocation not eligible for GC".to_owned());
         }
         self.change(&mut |board| board.has_folder = false);
-        let folder = self.context().folder.clone();
-        task::blocking(move || folders::delete(&folder).map_err(|error| format!("cannot delete {folder:?}: {error}")))
-            .await
+        let (runner, folder) = (Arc::clone(self), self.context().folder.clone());
+        task::blocking(move || {
+            // The runner itself, or another request, may be deleting the same folder.
+            let _alone = runner.files.lock();
+            folders::delete(&folder).map_err(|error| format!("cannot delete {folder:?}: {error}"))
+        })
+        .await
     }
 }

@@ -81,6 +81,12 @@ impl EngineFlags {
         self.0.push(format!("--{flag}={value}"));
     }
 
+    /// Returns the values that a flag has so far.
+    pub fn values<'a>(&'a self, flag: &'a str) -> impl Iterator<Item = &'a str> {
+        let value = move |word: &'a String| word.strip_prefix("--")?.strip_prefix(flag)?.strip_prefix('=');
+        self.0.iter().filter_map(value)
+    }
+
     /// Adds a flag once for each value.
     pub fn set_each(&mut self, flag: &str, values: &[String]) {
         values.iter().for_each(|value| self.set(flag, value));
@@ -202,6 +208,10 @@ pub(super) fn container_flags(task: &TaskContext, engine: &EngineClient) -> Resu
     if engine.is_podman && options.flag("readonly_rootfs")? {
         flags.set("read-only-tmpfs", "false");
     }
+    // With Docker's containerd store, one id stands for all platforms of an image.
+    if !engine.is_podman {
+        flags.set_each("platform", options.platform()?.as_slice());
+    }
     // A device file in the allocation's folder would work for the node and for `exec` tasks, which no engine restricts.
     let is_mknod = |name: &String| matches!(name.to_uppercase().trim_start_matches("CAP_"), "MKNOD" | "ALL");
     if !options.flag("privileged")? && !options.list("cap_add")?.iter().any(is_mknod) {
@@ -304,8 +314,8 @@ fn network_flags(task: &TaskContext, engine: &EngineClient, flags: &mut EngineFl
     flags.publish(&own_ports(task)?);
     flags.set_each("hostname", options.text("hostname")?.as_slice());
     for ExtraHost { name, mut address } in extra_hosts(options)? {
-        // podman knows this word only from version 5.3 on.
-        if engine.is_podman && address == HOST_GATEWAY {
+        // These two modes have no way of their own to the machine. In the others, `host_gateway` replaces the word.
+        if engine.is_podman && address == HOST_GATEWAY && matches!(mode.as_deref(), Some("host" | "none")) {
             address = task.of.settings.address.to_string();
         }
         flags.set("add-host", &format!("{name}:{address}"));

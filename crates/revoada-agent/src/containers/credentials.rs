@@ -148,7 +148,7 @@ pub(super) fn of_task(options: ContainerOptions<'_>) -> Result<Option<String>, S
 }
 
 /// Returns the home of the node's user. systemd sets no `HOME` for a service of root.
-fn home(env: &StringMap) -> Option<PathBuf> {
+pub(super) fn home(env: &StringMap) -> Option<PathBuf> {
     env.get("HOME").map(PathBuf::from).or_else(std::env::home_dir)
 }
 
@@ -197,10 +197,18 @@ pub(super) fn select(file: &Value, image: &ImageName, key: &str) -> Option<Value
     let repository = Path::new(&image.registry).join(path);
     let best = |section: &str| {
         let entries = file[section].as_object()?.iter();
-        let matching = entries.filter(|(name, _)| !scope(name).is_empty() && repository.starts_with(scope(name)));
-        matching
-            .max_by_key(|(name, _)| scope(name).len())
-            .map(|(_, entry)| entry)
+        // Docker's browser login keeps its OAuth tokens below the key of Docker Hub. They are no passwords.
+        let logins = entries.filter(|(name, _)| name.strip_prefix(DOCKER_HUB_KEY).is_none_or(str::is_empty));
+        let matching = logins.filter(|(name, _)| !scope(name).is_empty() && repository.starts_with(scope(name)));
+        // Of several spellings of one registry, the engine's own comes first, and then one that a login writes.
+        let rank = |name: &str| {
+            (
+                scope(name).len(),
+                name == key,
+                name == DOCKER_HUB_KEY || name == scope(name),
+            )
+        };
+        matching.max_by_key(|(name, _)| rank(name)).map(|(_, entry)| entry)
     };
     if let Some(helper) = best("credHelpers") {
         return Some(json!({"credHelpers": {key: helper}}));

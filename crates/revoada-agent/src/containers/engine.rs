@@ -32,6 +32,9 @@ const OUTPUT_BYTES_MAX: usize = 1 << 20;
 const MESSAGE_CHARS_MAX: usize = 600;
 /// The file in the agent's folder that names the engine which has its containers.
 const RECORD_FILE: &str = "engine.json";
+/// The folder of Docker's snap, and those that its interface `removable-media` opens. It also reads the homes, except for the
+/// hidden entries at their top.
+const SNAP_FOLDERS: [&str; 4] = ["/var/snap/docker", "/media", "/mnt", "/run/media"];
 
 /// The node's variables that the engine inherits. A name that ends in `_` stands for all that begin with it.
 const INHERITED: &str = "AWS_ BUILDAH_ CLOUDSDK_ CONTAINER_CONNECTION CONTAINER_HOST CONTAINER_SSHKEY CONTAINERS_ DBUS_ DOCKER_ \
@@ -72,6 +75,10 @@ pub(crate) struct EngineClient {
     pub version: String,
     /// The resources that it can limit on this machine: `cpu`, `memory` and `pids`.
     pub controllers: Vec<String>,
+    /// It runs without root.
+    pub is_rootless: bool,
+    /// The folder of its images.
+    pub store: PathBuf,
     /// A call has passed its time limit since the last check of its health.
     #[serde(skip)]
     pub has_hung: AtomicBool,
@@ -149,11 +156,16 @@ impl EngineClient {
         self.is_podman = info["host"].is_object();
         let version = if self.is_podman {
             self.controllers = Vec::deserialize(&info["host"]["cgroupControllers"]).unwrap_or_default();
+            self.is_rootless = info["host"]["security"]["rootless"] == true;
+            self.store = info["store"]["graphRoot"].as_str().unwrap_or_default().into();
             &info["version"]["Version"]
         } else {
             let fields = [("cpu", "CPUShares"), ("memory", "MemoryLimit"), ("pids", "PidsLimit")];
             let enforced = fields.iter().filter(|(_, field)| info[field] == true);
             self.controllers = enforced.map(|(name, _)| (*name).to_owned()).collect();
+            let mut security = info["SecurityOptions"].as_array().into_iter().flatten();
+            self.is_rootless = security.any(|option| option == "name=rootless");
+            self.store = info["DockerRootDir"].as_str().unwrap_or_default().into();
             &info["ServerVersion"]
         };
         version.as_str().unwrap_or_default().clone_into(&mut self.version);
@@ -177,6 +189,20 @@ impl EngineClient {
     /// Returns `docker` or `podman`.
     pub const fn kind(&self) -> &'static str {
         if self.is_podman { "podman" } else { "docker" }
+    }
+
+    /// Returns the reason why it cannot mount the files in an agent's folder, if it is a snap that may not read them.
+    pub fn confinement_problem(&self, folder: &Path) -> Option<String> {
+        let of_user = || Some(folder.strip_prefix("/home").ok()?.iter().skip(1).collect::<PathBuf>());
+        let in_home = folder.strip_prefix("/root").ok().map(Path::to_owned).or_else(of_user);
+        let is_readable = in_home.is_some_and(|path| !path.to_string_lossy().starts_with('.'))
+            || SNAP_FOLDERS.iter().any(|allowed| folder.starts_with(allowed));
+        (self.store.starts_with(SNAP_FOLDERS[0]) && !is_readable).then(|| {
+            format!(
+                "Docker is installed as a snap, which cannot read {}: install Docker from its packages, or podman",
+                folder.display()
+            )
+        })
     }
 
     /// Returns true if the machine can limit this resource.
@@ -216,13 +242,24 @@ impl EngineClient {
         self.call(&self.removal(containers), CHANGE_TIME).await.map(drop)
     }
 
+    /// Stops containers with their own signals and time limits. A failure is left to the removal that follows.
+    pub async fn stop(&self, containers: &[&str]) {
+        let command = self.command(&[&["stop"], containers].concat());
+        drop(tokio::time::timeout(CHANGE_TIME, Box::pin(CallOutput::default().run(&command))).await);
+    }
+
+    /// Returns the ids of the containers with a label, which is `NAME=VALUE`, separated by line breaks.
+    pub async fn labelled(&self, label: &str) -> Result<String, EngineCallError> {
+        self.ask(&["ps", "--all", "--quiet", &format!("--filter=label={label}")])
+            .await
+    }
+
     /// Kills and deletes the containers with a label, which is `NAME=VALUE`.
     pub async fn remove_labelled(&self, label: &str) -> Result<(), EngineCallError> {
-        let listing = ["ps", "--all", "--quiet", &format!("--filter=label={label}")];
         let mut failure = None;
         // A removal fails while a supervisor removes the same container.
         for _ in 0..3 {
-            let listed = self.ask(&listing).await?;
+            let listed = self.labelled(label).await?;
             let containers: Vec<&str> = listed.split_whitespace().collect();
             if containers.is_empty() {
                 return Ok(());
@@ -247,7 +284,15 @@ impl EngineClient {
             .await
             .unwrap_or_else(|_| {
                 self.has_hung.store(true, Ordering::Relaxed);
-                let verb = command.arguments.first().map_or("", String::as_str);
+                // The engine's command may follow that of a wrapper.
+                let own = command
+                    .arguments
+                    .iter()
+                    .position(|word| Path::new(word) == self.program);
+                let verb = command
+                    .arguments
+                    .get(own.map_or(0, |at| at + 1))
+                    .map_or("", String::as_str);
                 Err(EngineCallError {
                     message: format!(
                         "`{} {verb}` did not answer within {}; check the container engine on this node",

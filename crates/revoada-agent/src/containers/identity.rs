@@ -6,7 +6,7 @@
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
-use revoada_scheduler::engine_name_part;
+use revoada_scheduler::{WorkId, engine_name_part};
 
 use super::arguments::EngineFlags;
 use super::engine::EngineClient;
@@ -26,6 +26,13 @@ pub(crate) fn agent_label(folder: &Path) -> String {
 /// Returns a name for an allocation that no other node of the machine has.
 fn allocation_name(of: &AllocationContext) -> String {
     format!("{}-{}", of.allocation.id, of.settings.node.short())
+}
+
+/// Returns the allocation in the name of a container that an agent has created.
+pub(super) fn allocation_of(container: &str) -> Option<WorkId> {
+    let (rest, _node) = container.rsplit_once('-')?;
+    let length = WorkId::default().to_string().len();
+    rest.get(rest.len().checked_sub(length)?..)?.parse().ok()
 }
 
 /// Returns the label of all containers of an allocation.
@@ -69,6 +76,16 @@ pub(super) fn task_flags(task: &TaskContext, engine: &EngineClient) -> EngineFla
     let mut flags = common_flags(&task.of, engine, &container_name(&task.of, &task.spec.name));
     // The agent runs the job's checks, and nothing reads the results of an image's own.
     flags.0.push("--no-healthcheck".to_owned());
+    // The engine stops containers by itself when its machine shuts down, and for a sweep.
+    if let Ok(signal) = crate::signals::parse(&task.spec.kill_signal) {
+        flags.set("stop-signal", &signal.name);
+    }
+    if task.spec.kill_timeout > 0 {
+        flags.set(
+            "stop-timeout",
+            &task.spec.kill_timeout.div_ceil(1_000_000_000).to_string(),
+        );
+    }
     if engine.is_podman {
         // Otherwise labels of the job or the image could name a unit of the machine for `podman auto-update` to restart.
         flags.set("label", "io.containers.autoupdate=disabled");

@@ -65,6 +65,12 @@ impl ImageName {
         format!("{}/{}", self.registry, self.path)
     }
 
+    /// Returns the name with its registry, and with the tag `latest` if it has neither a tag nor a digest.
+    pub fn complete(&self) -> String {
+        let tag = if self.path.contains(':') { "" } else { ":latest" };
+        self.full() + tag
+    }
+
     /// Returns the name with its registry, and without its tag and its digest. The mirror's name for an image has the
     /// same one.
     pub fn repository(&self) -> String {
@@ -99,6 +105,8 @@ pub(crate) struct PresentImage {
     pub architecture: String,
     /// The signal that stops its containers.
     pub stop_signal: String,
+    /// Its user, with or without a group. Empty for root.
+    pub user: String,
     /// Its names with tags, and then those with digests.
     pub tags: Vec<String>,
     /// The folders that it declares as volumes.
@@ -120,13 +128,19 @@ impl PresentImage {
     }
 }
 
+/// Returns true if a message of the engine says that it lacks an image.
+pub(super) fn reports_absence(message: &str) -> bool {
+    let message = message.to_lowercase();
+    message.contains("no such image") || message.contains("image not known")
+}
+
 /// Returns an image if the engine has it.
 pub(crate) async fn inspect(engine: &EngineClient, name: &str) -> Result<Option<PresentImage>, TaskSetupError> {
     let format = "--format={{.Id}} {{.Architecture}} {{json .RepoTags}} {{json .RepoDigests}} {{json .Config}}";
     let question = ["image", "inspect", format, name];
     let answer = match engine.ask(&question).await {
         Ok(answer) => answer,
-        Err(error) if error.mentions(&["no such image", "image not known", "no such object"]) => return Ok(None),
+        Err(error) if reports_absence(&error.message) || error.mentions(&["no such object"]) => return Ok(None),
         Err(error) => return Err(error.during(&format!("look for the image {name}"))),
     };
     let mut parts = answer.splitn(5, ' ');
@@ -150,6 +164,7 @@ pub(crate) async fn inspect(engine: &EngineClient, name: &str) -> Result<Option<
         id: id.to_owned(),
         architecture: architecture.to_owned(),
         stop_signal,
+        user: config["User"].as_str().unwrap_or_default().to_owned(),
         tags: [names(tags), names(digests)].concat(),
         data_folders: folders.map(|(folder, _)| folder.clone()).collect(),
         is_built_here: false,

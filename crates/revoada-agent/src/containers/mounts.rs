@@ -13,7 +13,7 @@ use std::path::{Component, Path, PathBuf};
 
 use revoada_scheduler::{TaskSpec, is_volume_name, keeps_image_volumes};
 use rustix::fs::{FileType, Mode, OFlags};
-use rustix::mount::UnmountFlags;
+use rustix::mount::{MountFlags, UnmountFlags};
 
 use super::arguments::{EngineFlags, submitted};
 use super::options::ContainerOptions;
@@ -322,6 +322,11 @@ pub(super) fn kept_folders(task: &TaskContext, declared: &[String]) -> Result<Ve
     Ok(kept)
 }
 
+/// Returns the paths at which a task has mounts.
+pub(super) fn targets(task: &TaskContext) -> Result<Vec<PathBuf>, String> {
+    Ok(all_mounts(task)?.into_iter().map(|mount| mount.target.into()).collect())
+}
+
 /// Returns the names of the volumes that a task mounts.
 pub(super) fn named_volumes(task: &TaskContext) -> Result<Vec<String>, String> {
     let name = |mount: ContainerMount| match mount.source {
@@ -367,6 +372,7 @@ pub(super) fn pin_folder(task: &TaskContext, folder: &OwnedFd, pin_name: &str) -
 /// `volumes` has the engine's names of its volumes. It blocks.
 pub(super) fn add_flags(
     task: &TaskContext,
+    is_podman: bool,
     hosts: Option<PathBuf>,
     volumes: &BTreeMap<WantedVolume, String>,
     flags: &mut EngineFlags,
@@ -383,6 +389,12 @@ pub(super) fn add_flags(
         mounts.push(mount);
     }
     for (index, mut mount) in mounts.into_iter().enumerate() {
+        if is_podman && mount.source == MountSource::Memory {
+            adapt_tmpfs(
+                &mut mount,
+                &super::task_files(task).join(PIN_FOLDER).join(index.to_string()),
+            );
+        }
         let source = match &mount.source {
             MountSource::Volume(_) if mount.content.has_subpath() => continue,
             MountSource::Machine(path) => {
@@ -409,6 +421,36 @@ pub(super) fn add_flags(
         mount.add_flag(&source.to_string_lossy(), flags)?;
     }
     Ok(())
+}
+
+/// Replaces a tmpfs with options that podman refuses by one that the agent mounts at `place` until the task has started. If the
+/// node may not mount, a tmpfs with an owner belongs to the container's user. It blocks.
+fn adapt_tmpfs(mount: &mut ContainerMount, place: &Path) {
+    let is_owner = |option: &String| option.starts_with("uid=") || option.starts_with("gid=");
+    let is_refused = |option: &String| is_owner(option) || option == "noatime" || option.starts_with("nr_inodes=");
+    if !mount.options.iter().any(is_refused) {
+        return;
+    }
+    let has = |name: &str| mount.options.iter().any(|option| option == name);
+    let (mut flags, read_only) = (MountFlags::NODEV, mount.read_only || has("ro"));
+    flags.set(MountFlags::NOEXEC, !has("exec"));
+    flags.set(MountFlags::NOSUID, !has("suid"));
+    flags.set(MountFlags::NOATIME, has("noatime"));
+    let values = mount
+        .options
+        .iter()
+        .map(String::as_str)
+        .filter(|option| option.contains('='));
+    let values = std::ffi::CString::new(values.collect::<Vec<_>>().join(",")).unwrap_or_default();
+    if std::fs::create_dir_all(place).is_ok() && rustix::mount::mount("tmpfs", place, "tmpfs", flags, &*values).is_ok()
+    {
+        *mount = ContainerMount::new(MountSource::Machine(place.into()), &mount.target, read_only);
+        mount.options.push("z".to_owned());
+    } else {
+        let has_owner = mount.options.iter().any(is_owner);
+        mount.options.retain(|option| !is_refused(option));
+        mount.options.extend(has_owner.then(|| "U".to_owned()));
+    }
 }
 
 /// Adds the flag of a bind mount that the agent itself needs.

@@ -52,6 +52,16 @@ impl<'a> ContainerOptions<'a> {
         }
     }
 
+    /// Returns the platform that the options `os`, `arch` and `variant` ask for.
+    pub fn platform(self) -> Result<Option<String>, String> {
+        let system = self.text("os")?.unwrap_or_else(|| "linux".to_owned());
+        let variant = self
+            .text("variant")?
+            .map(|variant| format!("/{variant}"))
+            .unwrap_or_default();
+        Ok(self.text("arch")?.map(|arch| format!("{system}/{arch}{variant}")))
+    }
+
     /// Returns a number above 0.
     pub fn number(self, name: &str) -> Result<Option<u64>, String> {
         let number = self.text(name)?.map(|text| text.parse::<u64>()).transpose();

@@ -1,8 +1,8 @@
 //! Pulls of images.
 //!
-//! The cluster's registry is asked for a tag at each start, and the present image is used while it cannot answer. Any other
-//! image that is present for the task's architecture is used as it is, so that a restart needs no registry. Tasks that need
-//! the same image wait for one pull. Rejected: letting `create` pull, which has no progress and no time limit of its own.
+//! An image that the engine has for the task's architecture is used as it is, so that a restart needs no registry. A tag that
+//! is expected to move is pulled again, and the engine's copy is used if that fails. Tasks that need the same image wait for
+//! one pull. Rejected: letting `create` pull, which has no progress and no time limit of its own.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -18,9 +18,12 @@ use super::engine::{CHANGE_TIME, CallOutput, EngineCallError, EngineClient};
 use super::images::{ImageName, PresentImage, inspect};
 use super::options::ContainerOptions;
 use super::private_images::{ImageClaim, PullIntent, UnmarkedPulls};
+use super::pull_failure::{PullRefusal, pull_failure};
+use super::pulled_images::EarlierImages;
 use super::sources::ImageSource;
-use super::{blocking, invalid, recoverable};
+use super::{blocking, invalid, recoverable, trust_rules};
 use crate::driver::{TaskProgress, TaskSetupError};
+use crate::fingerprint::go_architecture;
 use crate::task::TaskContext;
 
 /// The default of `image_pull_timeout`, as in Nomad.
@@ -93,7 +96,7 @@ impl ImagePulls {
         let (asked, options) = (Instant::now(), ContainerOptions(&task.spec.config));
         let name = options.text("image").map_err(invalid)?.unwrap_or_default();
         let (image, registry) = (
-            ImageName::parse(&name).map_err(invalid)?,
+            ImageName::parse(task.spec.recorded_image(&name).unwrap_or(&name)).map_err(invalid)?,
             task.of.settings.registry.clone(),
         );
         let pull = TaskPull {
@@ -106,24 +109,24 @@ impl ImagePulls {
         let (source, archive) = (&pull.source, options.text("load").map_err(invalid)?);
         // No registry has the images of `localhost`: they were built on this machine.
         let is_forced = source.name.registry != "localhost" && options.flag("force_pull").map_err(invalid)?;
-        let may_have_moved = source.in_cluster.is_some() && source.name.is_tag() && archive.is_none();
+        let is_from_registry = source.name.registry != "localhost" && !source.name.is_id() && archive.is_none();
+        let may_have_moved = is_from_registry && pull.follows_tag();
         // Taken before the look for the image, so that the result of a pull that ends meanwhile is kept.
         let ticket = PullTicket {
             turn: self.turn(&pull),
             asked,
             needs_newest: is_forced || may_have_moved,
-            platform: platform(options).map_err(invalid)?,
+            platform: options.platform().map_err(invalid)?,
         };
-        let present = if is_forced { None } else { Box::pin(pull.find()).await? };
+        let present = Box::pin(pull.find()).await?;
         // A name stands for one image on a machine, which another task may have pulled for another architecture.
         let architecture = options.text("arch").map_err(invalid)?;
-        let is_from_registry = source.name.registry != "localhost" && !source.name.is_id() && archive.is_none();
         let is_foreign = |present: &PresentImage| {
             is_from_registry && !present.runs_on(architecture.as_deref().unwrap_or(std::env::consts::ARCH))
         };
         if let Some(present) = present
             .as_ref()
-            .filter(|present| present.is_built_here || !(may_have_moved || is_foreign(present)))
+            .filter(|present| !is_forced && (present.is_built_here || !(may_have_moved || is_foreign(present))))
         {
             return Ok(present.clone());
         }
@@ -136,15 +139,15 @@ impl ImagePulls {
         if present.is_none() {
             progress("Downloading image".to_owned());
         }
-        let foreign = present.clone().filter(|_| !may_have_moved);
+        let copy = present.clone();
         tokio::select! {
             result = Box::pin(Self::pull_in_turn(&pull, ticket, present, progress)) => result,
             never = report(&pull.output, progress) => match never {},
             () = tokio::time::sleep(limit) => {
                 let (limit, registry) = (humantime::format_duration(limit), &source.name.registry);
                 let advice = format!("check the node's connection to {registry}, or raise image_pull_timeout");
-                match foreign {
-                    Some(foreign) => Ok(keep(foreign, &format!("the pull took over {limit}; {advice}"), progress)),
+                match copy {
+                    Some(copy) => Ok(keep(copy, &format!("the pull took over {limit}; {advice}"), progress)),
                     None => Err(recoverable(format!("Failed to pull `{name}` within {limit}; {advice}"))),
                 }
             }
@@ -178,8 +181,16 @@ impl ImagePulls {
             return Ok(last.image.clone());
         }
         let began = Instant::now();
+        let usual = || format!("linux/{}", go_architecture(std::env::consts::ARCH));
+        let platform = ticket.platform.clone().unwrap_or_else(usual);
         let error = match pull.run(is_served).await? {
             Ok(image) => {
+                if ticket.platform.is_none() && !image.runs_on(std::env::consts::ARCH) {
+                    progress(format!(
+                        "The image is built for {}, and this node needs {platform}; it runs only in an emulator",
+                        image.architecture.escape_debug()
+                    ));
+                }
                 *last = Some(FinishedPull {
                     began,
                     ended: Instant::now(),
@@ -191,15 +202,14 @@ impl ImagePulls {
             Err(error) => error,
         };
         let may_stay = |present: &PresentImage| match PullRefusal::of(&error) {
-            PullRefusal::Missing if source.is_own() => false,
             // Docker gives an image that was built on the machine a name at Docker Hub, which has none.
             PullRefusal::Missing | PullRefusal::Denied => !pull.claim().is_marked(present),
-            PullRefusal::DiskFull => false,
-            PullRefusal::Other => true,
+            PullRefusal::Forbidden => false,
+            PullRefusal::RateLimited | PullRefusal::WrongPlatform | PullRefusal::DiskFull | PullRefusal::Other => true,
         };
         match present.filter(may_stay) {
             Some(present) => Ok(keep(present, &error.message, progress)),
-            None => Err(pull_failure(source, &error)),
+            None => Err(pull_failure(source, &platform, &error)),
         }
     }
 
@@ -221,6 +231,15 @@ impl TaskPull<'_> {
             name: &self.source.name,
             credentials: self.credentials.as_deref(),
         }
+    }
+
+    /// Returns true if the task's image is a tag for which the registry is asked although the engine has it.
+    fn follows_tag(&self) -> bool {
+        let (source, config) = (&self.source, &self.task.spec.config);
+        // A Pod has this value for the policy `IfNotPresent`. In a job file it is the default, and `latest` is pulled.
+        let prefers_copy = config.contains_key("pod") && config.get("force_pull").is_some_and(|value| value == false);
+        let is_latest = source.name.complete().ends_with(":latest") && !self.task.of.has_group_names();
+        source.name.is_tag() && !prefers_copy && (source.in_cluster.is_some() || is_latest)
     }
 
     /// Returns true if the cluster's registry has or mirrors the image, and answers within so many checks.
@@ -313,6 +332,7 @@ impl TaskPull<'_> {
             None if self.source.is_own() => RegistryLogin::Anonymous,
             None => blocking(move || Ok(RegistryLogin::of_node(&engine, &name))).await?,
         };
+        let earlier = EarlierImages::list(self.engine).await;
         let (mut claim, mut pulled) = (self.claim(), self.pull_from_any(&login, is_served).await?);
         if pulled.is_err()
             && ContainerOptions(&self.task.spec.config)
@@ -328,7 +348,9 @@ impl TaskPull<'_> {
         };
         let deleted = || recoverable(format!("The image `{}` was deleted right after its pull", name.given));
         let image = inspect(self.engine, &pulled.full()).await?.ok_or_else(deleted)?;
-        let unmarked = UnmarkedPulls::default().read(&self.task.of.settings.folder).await?;
+        let folder = &self.task.of.settings.folder;
+        earlier.record(folder, &image, [pulled, name]).await;
+        let unmarked = UnmarkedPulls::default().read(folder).await?;
         claim.mark(self.engine, &image, &unmarked).await?;
         if pulled != name && name.is_tag() {
             let command = self.engine.command(&["tag", &image.id, &name.full()]);
@@ -346,10 +368,13 @@ impl TaskPull<'_> {
     ) -> Result<Result<&ImageName, EngineCallError>, TaskSetupError> {
         let (source, mut refusal) = (&self.source, None);
         let mirror = source.in_cluster.as_ref().filter(|_| is_served && !source.is_own());
-        if let Some((mirror, login)) = mirror.zip(login.for_mirror()) {
+        if let Some((mirror, login)) = mirror.zip(login.for_mirror())
+            && !trust_rules::apply_to(self.engine, &source.name).await
+        {
             match self.pull(mirror, login, false).await? {
                 Ok(()) => return Ok(Ok(mirror)),
-                Err(error) if PullRefusal::of(&error) == PullRefusal::Other => {}
+                // A rule for the mirror's name says nothing about the image.
+                Err(error) if matches!(PullRefusal::of(&error), PullRefusal::Other | PullRefusal::Forbidden) => {}
                 Err(error) => refusal = Some(error),
             }
         }
@@ -367,7 +392,7 @@ impl TaskPull<'_> {
         let (engine, task, registry) = (Arc::clone(self.engine), self.task.clone(), name.registry.clone());
         let credentials = blocking(move || PullCredentials::write(&engine, &task, &registry, &login)).await?;
         let mut command = self.engine.command(&["pull"]);
-        let platform = platform(ContainerOptions(&self.task.spec.config)).map_err(invalid)?;
+        let platform = ContainerOptions(&self.task.spec.config).platform().map_err(invalid)?;
         command
             .arguments
             .extend(platform.map(|platform| format!("--platform={platform}")));
@@ -397,16 +422,6 @@ fn keep(present: PresentImage, why: &str, progress: TaskProgress<'_>) -> Present
     present
 }
 
-/// Returns the platform that the options `os`, `arch` and `variant` ask for.
-fn platform(options: ContainerOptions<'_>) -> Result<Option<String>, String> {
-    let system = options.text("os")?.unwrap_or_else(|| "linux".to_owned());
-    let variant = options
-        .text("variant")?
-        .map(|variant| format!("/{variant}"))
-        .unwrap_or_default();
-    Ok(options.text("arch")?.map(|arch| format!("{system}/{arch}{variant}")))
-}
-
 fn pull_time(options: ContainerOptions<'_>) -> Result<Duration, String> {
     let Some(text) = options.text("image_pull_timeout")? else {
         return Ok(PULL_TIME);
@@ -425,67 +440,5 @@ async fn report(output: &CallOutput, progress: TaskProgress<'_>) -> std::convert
             line.as_deref()
                 .unwrap_or("waiting for the registry, or for another task's pull")
         ));
-    }
-}
-
-/// The reason of a failed pull, as far as the engine's words show it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum PullRefusal {
-    Missing,
-    DiskFull,
-    Denied,
-    Other,
-}
-
-impl PullRefusal {
-    fn of(error: &EngineCallError) -> Self {
-        let denials = [
-            "denied: ",
-            "access denied",
-            "is denied",
-            "unauthorized",
-            "authenticat",
-            "authoriz",
-            "basic auth",
-            "invalid username",
-            "403 forbidden",
-        ];
-        if error.mentions(&["manifest unknown", "name unknown", "not found: manifest", ": not found"]) {
-            Self::Missing
-        } else if error.mentions(&["no space left"]) {
-            Self::DiskFull
-        } else if error.mentions(&denials) {
-            Self::Denied
-        } else {
-            Self::Other
-        }
-    }
-}
-
-fn pull_failure(source: &ImageSource, error: &EngineCallError) -> TaskSetupError {
-    let (refusal, registry) = (PullRefusal::of(error), &source.name.registry);
-    let advice = match refusal {
-        _ if source.name.is_id() => {
-            "this node has no image with that id, or pulled it with other credentials; use REGISTRY/NAME:TAG".to_owned()
-        }
-        PullRefusal::Missing if source.is_own() => {
-            "the image does not exist; check its name and tag, or push it".to_owned()
-        }
-        PullRefusal::Missing => "the image does not exist; check its name and tag".to_owned(),
-        PullRefusal::DiskFull => "the node's disk is full; free some space, for example by pruning images".to_owned(),
-        PullRefusal::Denied | PullRefusal::Other if source.is_own() => {
-            "the cluster's registry did not serve it to this node; see `revoada status`".to_owned()
-        }
-        PullRefusal::Denied => format!(
-            "the image does not exist or is private; check its name, and add an auth block or log in to {registry} on the node"
-        ),
-        PullRefusal::Other if registry == "localhost" => {
-            "this node does not have the image; build or load it there".to_owned()
-        }
-        PullRefusal::Other => format!("check the image's name, and the node's connection to {registry}"),
-    };
-    TaskSetupError {
-        message: format!("Failed to pull `{}`: {advice} ({error})", source.name.given),
-        is_recoverable: refusal != PullRefusal::Missing,
     }
 }

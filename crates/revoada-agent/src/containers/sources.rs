@@ -63,7 +63,7 @@ impl ImageSource {
         if let Some(upstream) = upstreams.iter().find(|upstream| upstream.name == image.registry) {
             return mirrored(upstream, &image.path);
         }
-        if !registry.is_named(&image.registry) {
+        if !LoopbackRegistry::is_name(&image.registry, Some(registry.port)) {
             return direct(image);
         }
         // The mirror's name for an image is that image, with the same rules.
@@ -86,9 +86,10 @@ impl ImageSource {
 }
 
 impl LoopbackRegistry {
-    fn is_named(&self, registry: &str) -> bool {
+    /// Returns true if the registry in an image's name is the cluster's, on a machine that serves it at `own_port`.
+    pub fn is_name(registry: &str, own_port: Option<u16>) -> bool {
         HostAndPort::split(registry).is_some_and(|HostAndPort { host, port }| {
-            is_loopback_host(host) && (port == self.port || port == USUAL_PORT)
+            is_loopback_host(host) && (Some(port) == own_port || port == USUAL_PORT)
         })
     }
 

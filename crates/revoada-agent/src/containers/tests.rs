@@ -1,5 +1,7 @@
 //! The driver against a script that plays the engine, and its parts as data.
 
+mod defaults;
+mod leftovers;
 mod pulls;
 mod real;
 mod records;
@@ -34,6 +36,9 @@ pull) cat "$DOCKER_CONFIG/config.json" > credentials; while [ -e held ]; do slee
     [ -e refusal ] && { cat refusal >&2; exit 125; }; : > present;;
 create) for word; do case $word in --env-file=*) cat "${word#*=}" > variables;; esac; done; env > inherited; echo ID;;
 tag) [ ! -e untaggable ];;
+images) [ ! -e earlier ] || cat earlier;;
+ps) [ ! -e containers ] || cat containers;;
+run) echo 192.168.1.1 169.254.1.2 host.containers.internal;;
 volume) touch volumes; case $2 in ls) cat volumes;; create) echo "$3" >> volumes;; esac;;
 hang) exec tail -f /dev/null;;
 esac
@@ -159,7 +164,7 @@ impl TestMachine {
                 ..JobVersion::default()
             }),
             folder: self.home.path().join(id.short()),
-            runtime: self.home.path().join(format!("runtime-{}", id.short())),
+            runtime: crate::folders::of_runtime(self.home.path(), id),
         });
         let context = |spec: &revoada_scheduler::TaskSpec| {
             let mut task = TaskContext {
@@ -267,6 +272,7 @@ async fn options_become_flags_and_no_value_becomes_one() {
         --security-opt=no-new-privileges --device=/dev/fuse:/dev/fuse:rwm
         --publish=127.0.0.1:0:80/tcp --publish=127.0.0.1:0:80/udp --dns=192.0.2.1
         --memory=128m --memory-reservation=64m --cpu-shares=500
+        --sysctl=net.ipv4.ip_unprivileged_port_start=0 --sysctl=net.ipv4.ping_group_range=0 2147483647
         --volume=~/00000000/web/local/new:/etc/a,b:z,ro --volume=revoada.abcd0000.default.data:/data
         --mount=type=bind,target=/a:b,source=~/00000000/web/local --tmpfs=/run:size=1m --volume=~:/tls:ro
         --volume=~/00000000/alloc:/alloc:z --volume=~/00000000/web/local:/local:z --volume=~/00000000/web/secrets:/secrets:z
@@ -384,6 +390,7 @@ async fn a_pull_has_the_credentials_of_the_other_engine() {
 #[tokio::test]
 async fn an_image_that_does_not_exist_is_named_after_a_pull_with_and_without_the_password() {
     let machine = TestMachine::scripted();
+    std::fs::remove_file(machine.home.path().join("present")).unwrap();
     machine.write("refusal", "Error: reading manifest 1: manifest unknown");
     let config =
         json!({"force_pull": true, "auth": [{"username": "me", "password": "hidden"}], "auth_soft_fail": true});
@@ -407,7 +414,7 @@ async fn an_image_is_not_looked_up_by_a_name_that_fits_those_of_other_registries
     let machine = TestMachine::scripted();
     std::fs::remove_file(machine.home.path().join("present")).unwrap();
     machine.prepare(&machine.task(json!({}), 0)).await.unwrap();
-    let calls = machine.calls("image");
+    let calls = machine.calls("image ");
     let names: Vec<_> = calls.iter().filter_map(|call| call.rsplit(' ').next()).collect();
     let full = "docker.io/library/nginx:1";
     assert_eq!(names, [full, "localhost/nginx:1", full]);
@@ -496,6 +503,17 @@ fn the_most_specific_login_applies_and_never_that_of_another_registry() {
     );
     assert_eq!(select("s.test/app"), Some(json!({"credHelpers": {"key": "pass"}})));
     assert_eq!(select("r.test.example/app"), None);
+}
+
+#[test]
+fn the_tokens_of_dockers_browser_login_are_not_taken_for_its_password() {
+    let hub = "https://index.docker.io/v1/";
+    let keys = ["", "access-token", "refresh-token"].map(|key| (format!("{hub}{key}"), json!({"auth": key})));
+    let file = json!({"auths": serde_json::Map::from_iter(keys)});
+    for key in [hub, "docker.io"] {
+        let selected = credentials::select(&file, &ImageName::parse("nginx").unwrap(), key);
+        assert_eq!(selected, Some(json!({"auths": {key: {"auth": ""}}})));
+    }
 }
 
 #[tokio::test]

@@ -6,6 +6,7 @@
 
 mod forward;
 pub(crate) mod holder;
+mod listeners;
 pub(crate) mod names;
 pub(crate) mod nftables;
 
@@ -34,14 +35,13 @@ use super::{AllocationHook, HookError, HookedAllocation};
 use crate::containers::arguments::{self, EngineFlags, HOST_GATEWAY};
 use crate::containers::engine::{CHANGE_TIME, EngineClient, QUESTION_TIME};
 use crate::containers::options::ContainerOptions;
-use crate::containers::{self, ContainerDrivers, blocking, identity, images, invalid, recoverable, unwritable};
+use crate::containers::own_program::{self, EMPTY_IMAGE};
+use crate::containers::{
+    self, ContainerDrivers, blocking, host_gateway, identity, images, invalid, podman, recoverable, unwritable,
+};
 use crate::driver::{CommandLine, GroupNetwork, TaskSetupError};
 use crate::task::{AllocationContext, TaskContext};
 
-/// The empty image of holders under Docker, which cannot run a folder.
-const EMPTY_IMAGE: &str = "localhost/revoada-network:1";
-/// The places of the libraries that this program may need.
-const LIBRARIES: [&str; 6] = ["/usr", "/lib", "/lib64", "/etc/ld.so.cache", "/nix/store", "/gnu/store"];
 /// The folder with the holder's socket, in its container.
 const SOCKET_FOLDER: &str = "/run/revoada";
 /// The name of that socket.
@@ -147,7 +147,7 @@ impl GroupNetwork for SharedNetwork {
             Err(error) if is_gone(&error) => Box::pin(self.start_holder(engine, task)).await?,
             Err(error) => return Err(recoverable(format!("The group's network is not responding: {error}"))),
         };
-        let (folder, fixed) = (containers::task_files(task), fixed_hosts(&description, &extra));
+        let (folder, fixed) = (containers::task_files(task), fixed_hosts(engine, &description, &extra)?);
         let hosts = folder.join(HOSTS_FILE);
         blocking(move || {
             // A new file, because the task's last run may have changed the old one's mode.
@@ -231,7 +231,14 @@ impl SharedNetwork {
 
     /// Deletes a holder that has ended, and the containers that have lost their network with it. Their tasks restart.
     async fn remove_members(&self, engine: &EngineClient, of: &AllocationContext) -> Result<(), TaskSetupError> {
-        let removed = engine.remove_labelled(&identity::member_label(of)).await;
+        let label = identity::member_label(of);
+        // A machine that shuts down ends the holder at once, while a database may still be writing its files.
+        if let Ok(members) = engine.labelled(&label).await
+            && !members.is_empty()
+        {
+            engine.stop(&members.lines().collect::<Vec<_>>()).await;
+        }
+        let removed = engine.remove_labelled(&label).await;
         removed.map_err(|error| error.during("delete the group's old network"))?;
         drop(tokio::fs::remove_file(&self.socket).await);
         Ok(())
@@ -321,18 +328,21 @@ fn is_gone(error: &io::Error) -> bool {
 }
 
 /// Returns a hosts file with `extra_hosts`, and then the engine's own lines.
-fn fixed_hosts(description: &str, extra: &[arguments::ExtraHost]) -> String {
-    let (gateway, of_engine) = description.split_once(' ').unwrap_or_default();
+fn fixed_hosts(
+    engine: &EngineClient,
+    description: &str,
+    extra: &[arguments::ExtraHost],
+) -> Result<String, TaskSetupError> {
+    let (_, of_engine) = description.split_once(' ').unwrap_or_default();
     let mut hosts = String::new();
     for arguments::ExtraHost { name, address } in extra {
-        hosts.extend([
-            if address == HOST_GATEWAY { gateway } else { address },
-            "\t",
-            name,
-            "\n",
-        ]);
+        let address = match address == HOST_GATEWAY {
+            true => host_gateway::address_in(engine, description)?,
+            false => address,
+        };
+        hosts.extend([address, "\t", name, "\n"]);
     }
-    hosts + MARK + of_engine
+    Ok(hosts + MARK + of_engine)
 }
 
 /// Writes the groups' names into the hosts files of all tasks. The files are mounted, so they are changed in place.
@@ -353,9 +363,11 @@ fn write_names(folder: &Path, names: &str) -> io::Result<()> {
 /// Returns the command that starts the holder, and creates its folders. It blocks.
 fn holder_command(engine: &EngineClient, task: &TaskContext) -> Result<CommandLine, TaskSetupError> {
     let of = &task.of;
-    let (folder, root) = (of.runtime.join("network"), of.runtime.join("network-root"));
-    let made = std::fs::create_dir_all(&folder).and_then(|()| std::fs::create_dir_all(&root));
-    made.map_err(unwritable)?;
+    let folder = of.runtime.join("network");
+    // With `userns-remap`, the holder is not the machine's root. No other user reaches the folder above this one.
+    let made = std::fs::create_dir_all(&folder);
+    made.and_then(|()| std::fs::set_permissions(&folder, Permissions::from_mode(0o777)))
+        .map_err(unwritable)?;
     let mut flags = identity::common_flags(of, engine, &identity::holder_name(of));
     flags.set("label", &identity::member_label(of));
     flags.publish(&of.allocation.ports);
@@ -365,34 +377,20 @@ fn holder_command(engine: &EngineClient, task: &TaskContext) -> Result<CommandLi
     for capability in ["NET_ADMIN", "NET_BIND_SERVICE", "DAC_OVERRIDE"] {
         flags.set("cap-add", capability);
     }
-    // SELinux would keep it from the machine's libraries.
-    flags.set("security-opt", "label=disable");
-    let program = of
-        .settings
-        .program
-        .canonicalize()
-        .unwrap_or_else(|_| of.settings.program.clone());
-    let libraries = LIBRARIES.iter().filter(|path| Path::new(path).exists());
-    for (source, target) in libraries
-        .map(|path| (Path::new(path), *path))
-        .chain([(&*program, "/revoada")])
-    {
-        containers::mounts::add_own(source, target, true, &mut flags).map_err(invalid)?;
+    if engine.is_podman {
+        podman::allow_low_ports(&mut flags);
+        podman::allow_ping(engine, &mut flags);
     }
     containers::mounts::add_own(&folder, SOCKET_FOLDER, false, &mut flags).map_err(invalid)?;
-    let mut command = engine.command(&["run", "--detach", "--rm"]);
-    command.arguments.extend(flags.0);
-    if engine.is_podman {
-        command
-            .arguments
-            .extend(["--rootfs".to_owned(), root.to_string_lossy().into_owned()]);
-    } else {
-        command.arguments.push(EMPTY_IMAGE.to_owned());
-    }
+    flags.0.push("--detach".to_owned());
     let socket = format!("{SOCKET_FOLDER}/{SOCKET_FILE}");
-    command
-        .arguments
-        .extend(["/revoada", "task", "network", &socket].map(str::to_owned));
+    let mut command = own_program::command(engine, of, "network-root", flags, &["network", &socket])?;
+    if engine.is_podman {
+        // podman's monitor may stay in the cgroup of its caller, and systemd kills that of the node at each restart.
+        let program = std::mem::replace(&mut command.program, of.settings.program.clone());
+        let wrapper = ["task", "detached", &program.to_string_lossy()].map(str::to_owned);
+        command.arguments.splice(..0, wrapper);
+    }
     Ok(command)
 }
 

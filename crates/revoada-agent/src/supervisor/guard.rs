@@ -70,6 +70,7 @@ pub(crate) fn announce(link: &mut HelperLink, run: &TaskRun) {
     // The guard runs no commands, and a short line is sent whole or not at all.
     if let Some(container) = &mut run.container {
         (container.signal, container.remove) = Default::default();
+        (container.check_memory, container.attach_again) = (None, None);
     }
     link.offer(&line(&run));
 }

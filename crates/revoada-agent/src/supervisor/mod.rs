@@ -49,6 +49,8 @@ const CONNECTIONS_MAX: usize = 4;
 const ENGINE_COMMANDS_MAX: usize = 8;
 /// Time for which the engine may delete a container.
 const REMOVE_MS_MAX: u64 = 10_000;
+/// Time for which the engine may tell whether a container has run out of memory.
+const MEMORY_CHECK_MS_MAX: u64 = 5_000;
 /// Time for which the engine may report the exit of a container that was killed.
 const ENGINE_EXIT_MS_MAX: u64 = 2_000;
 /// The longest pause before processes that are left are killed again.
@@ -169,14 +171,16 @@ impl TaskSupervisor {
             (exit.cause, exit.message) = (TaskEndCause::StartFailure, reason);
         } else {
             orders.iter().for_each(|order| self.execute_order(order));
-            self.follow();
+            while self.follow() && self.attach_again() {}
             exit.cause = self.schedule.cause;
         }
+        let has_failed = self.status.is_some_and(|status| status.exit_status() != Some(0));
+        let lacked_memory = has_failed && exit.cause == TaskEndCause::Itself && self.container_lacked_memory();
         self.clean_up();
         if let Some(status) = self.status {
             exit.signal = status.terminating_signal().unwrap_or(0);
             exit.code = status.exit_status().unwrap_or(128 + exit.signal);
-            exit.is_out_of_memory = exit.code != 0 && cgroups::ran_out_of_memory(&self.run.cgroups);
+            exit.is_out_of_memory = lacked_memory || (has_failed && cgroups::ran_out_of_memory(&self.run.cgroups));
         }
         if let (Some(container), TaskEndCause::Itself) = (&self.run.container, exit.cause)
             && let Some(reason) = self.first_output.refusal(&container.id, exit.code)
@@ -193,7 +197,14 @@ impl TaskSupervisor {
         if self.run.container.is_none() {
             process::set_child_subreaper(Some(process::getpid())).map_err(|error| error.to_string())?;
         }
-        let mut command = command_of(&self.plan.launch.run);
+        self.start_leader(command_of(&self.plan.launch.run))?;
+        let mut first = self.connections.pop();
+        first.take_if(|first| !self.greet(first));
+        self.connections.extend(first);
+        Ok(())
+    }
+
+    fn start_leader(&mut self, mut command: Command) -> Result<(), String> {
         command
             .stdout(self.open_output("stdout")?)
             .stderr(self.open_output("stderr")?);
@@ -202,10 +213,37 @@ impl TaskSupervisor {
         let leader = started?;
         (self.leader, self.run.leader) = (Some(leader), Some(ProcessStamp::of(leader)));
         drop(self.save());
-        let mut first = self.connections.pop();
-        first.take_if(|first| !self.greet(first));
-        self.connections.extend(first);
         Ok(())
+    }
+
+    /// Follows a container again that has outlived the engine's command. Returns false if the container has ended.
+    fn attach_again(&mut self) -> bool {
+        let Some(container) = &self.run.container else {
+            return false;
+        };
+        let is_running = || !process_table::families(&|row| row.is_in_container(&container.id)).is_empty();
+        let Some(command) = container.attach_again.as_ref().filter(|_| is_running()).map(command_of) else {
+            return false;
+        };
+        self.read_last_output();
+        self.first_output.discard();
+        self.start_leader(command).is_ok()
+    }
+
+    /// Asks the engine whether the kernel has killed the task's container for lack of memory.
+    fn container_lacked_memory(&mut self) -> bool {
+        let Some(question) = self.run.container.clone().and_then(|container| container.check_memory) else {
+            return false;
+        };
+        // No deadline is enforced during the wait.
+        self.kill_all();
+        let Some(pid) = self.ask_engine(&question) else {
+            return false;
+        };
+        self.serve_while(boot_time_ms() + MEMORY_CHECK_MS_MAX, &|this| {
+            this.engine_commands.contains(&pid)
+        });
+        self.last_engine_success == Some(pid)
     }
 
     /// Writes the record over that of the last run, whose blocks it keeps.
@@ -241,8 +279,8 @@ impl TaskSupervisor {
         Ok(writer)
     }
 
-    /// Serves until the task's first process has exited.
-    fn follow(&mut self) {
+    /// Serves until the task's first process has exited. Returns false if that had to be killed.
+    fn follow(&mut self) -> bool {
         let mut killed_at_ms = None;
         while let Some(leader) = self.leader {
             let now = boot_time_ms();
@@ -266,6 +304,7 @@ impl TaskSupervisor {
             }
         }
         self.had_container |= killed_at_ms.is_none();
+        killed_at_ms.is_none()
     }
 
     /// Sends a signal to the task's first process, which passes it on as it sees fit.
@@ -331,6 +370,10 @@ impl TaskSupervisor {
             }
             self.kill_all();
         }
+        self.read_last_output();
+    }
+
+    fn read_last_output(&mut self) {
         for _ in 0..LAST_READS_MAX {
             (0..self.outputs.len()).rev().for_each(|index| self.copy_output(index));
         }

@@ -21,6 +21,11 @@ impl FirstOutput {
         self.0.extend_from_slice(&bytes[..bytes.len().min(room)]);
     }
 
+    /// Notes that the container has started, so that no output counts as a refusal.
+    pub fn discard(&mut self) {
+        self.0.resize(REFUSAL_BYTES_MAX + 1, 0);
+    }
+
     /// Returns the sentence for the task's events, if the engine has refused the container with this id.
     pub fn refusal(&self, id: &str, code: i32) -> Option<String> {
         if code == 0 || self.0.len() > REFUSAL_BYTES_MAX {

@@ -292,6 +292,8 @@ fn host_context<'a>(
         etcd: etcd.map(|etcd| etcd.handler.clone()),
         gateway: Default::default(),
         #[cfg(feature = "jobs")]
+        tags: None,
+        #[cfg(feature = "jobs")]
         hooks: Vec::new(),
     }
 }

@@ -281,6 +281,7 @@ impl TermState {
             author,
             has_host_access,
         } = read_json(body).await.map_err(|error| invalid(&error))?;
+        let job = self.with_image_digests(job).await?;
         let (state, key) = (self.newest().await?, job.key());
         match state
             .get::<JobRecord>(&key)
@@ -333,8 +334,9 @@ impl TermState {
             create_namespace: true,
             ..JobRegistration::default()
         };
-        self.execute(WorkCommand::Register(registration)).await?;
-        Ok(Response::default())
+        let outcome = self.execute(WorkCommand::Register(registration)).await?;
+        let is_changed = outcome.job_modify_index == outcome.index;
+        Ok(encode(&is_changed).into_response())
     }
 }
 

@@ -45,6 +45,7 @@ pub(crate) use self::term::LeadingTerm;
 use self::term::TermState;
 use self::untrusted::UntrustedShares;
 use self::upkeep::LeaderUpkeep;
+use crate::image_digests::PushedTags;
 use crate::limits::{
     COMMANDS_PER_COMMIT_MAX, COMMANDS_WAITING_MAX, COMMIT_BYTES_MAX, COMMIT_PAUSE, LEADER_POLL_INTERVAL,
     LIVENESS_POLL_INTERVAL, SILENCE_MIN,
@@ -74,6 +75,8 @@ pub struct LeaderSettings {
     pub entropy: EntropySource,
     /// The text of `/metrics`.
     pub metrics: Arc<dyn Fn() -> String + Send + Sync>,
+    /// The tags of the cluster's registry, if the node has one.
+    pub tags: Option<Arc<dyn PushedTags>>,
     /// Its copy of the jobs for the time in which nobody leads.
     pub stale: StaleReads,
 }

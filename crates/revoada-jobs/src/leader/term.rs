@@ -10,11 +10,13 @@ use axum::extract::Request;
 use axum::response::Response;
 use parking_lot::Mutex;
 use revoada_attest::NodeId;
+use revoada_core::FeatureLevel;
+use revoada_core::error::ErrorChain;
 use revoada_core::fencing::FenceTiming;
 use revoada_core::keyspace::Revision;
 use revoada_nomad::{JobsCluster, JobsMember, JobsUnavailable, NomadApi, WorkFailure};
 use revoada_rpc::{NodeRpc, RpcLane};
-use revoada_scheduler::{WorkCommand, WorkId, WorkNode, WorkNodeStatus, WorkOutcome, WorkState};
+use revoada_scheduler::{JobDocument, WorkCommand, WorkId, WorkNode, WorkNodeStatus, WorkOutcome, WorkState};
 use revoada_store::Consistency;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
@@ -23,7 +25,11 @@ use super::liveness::{HeartbeatTiming, MachineAnswer, probe};
 use super::storage::WorkStorage;
 use super::untrusted::UntrustedShares;
 use super::{LeaderSettings, QueuedCommand};
+use crate::image_digests;
 use crate::roster::WorkRoster;
+
+/// The feature level from which versions record digests. An older agent would run whatever the tag has become.
+const DIGESTS_LEVEL: FeatureLevel = FeatureLevel::up_to(7);
 
 /// A term, with its API.
 pub struct LeadingTerm {
@@ -151,6 +157,20 @@ impl JobsCluster for TermState {
         };
         self.commands.send(queued).await.map_err(|_| JobsUnavailable)?;
         answered.await.unwrap_or(Err(WorkFailure::OutcomeUnknown))
+    }
+
+    async fn with_image_digests(&self, job: JobDocument) -> Result<JobDocument, WorkFailure> {
+        let level = self.settings.consensus.read(|state| state.feature_level());
+        let Some(tags) = self.settings.tags.as_deref().filter(|_| level >= DIGESTS_LEVEL) else {
+            return Ok(job);
+        };
+        let newest = self
+            .committed()
+            .newest_version(&job.key())
+            .map(|version| version.job.clone());
+        let recorded = image_digests::record(job, newest.as_ref(), tags).await;
+        recorded
+            .map_err(|error| WorkFailure::NotStored(format!("cannot look up the job's images: {}", ErrorChain(&error))))
     }
 
     async fn ask_agent(&self, node: WorkId, request: Request) -> io::Result<Response> {

@@ -68,6 +68,11 @@ impl PodReader<'_> {
         );
         if let Some(options) = config.as_object_mut() {
             options.retain(|_, option| !is_zero(option));
+            // Without this value, a node pulls the tag `latest` at each start, as a kubelet does by default.
+            let name = text(&container["image"]).rsplit('/').next().unwrap_or_default();
+            if matches!(policy, "IfNotPresent" | "Never") && (name.ends_with(":latest") || !name.contains(':')) {
+                options.insert("force_pull".to_owned(), false.into());
+            }
         }
         let service = if is_first {
             self.name.to_owned()

@@ -302,3 +302,17 @@ fn a_name_that_is_too_long_for_the_variable_of_its_secrets_is_refused() {
     assert_eq!(with_name("", 114), Ok(()));
     assert!(with_name(secret, 114).unwrap_err().contains("at most 113 characters"));
 }
+
+#[test]
+fn only_a_policy_against_pulling_latest_is_kept_in_the_job() {
+    for (of_container, expected) in [
+        ("", None),
+        ("imagePullPolicy: Always", Some(true)),
+        ("imagePullPolicy: IfNotPresent", Some(false)),
+    ] {
+        let job = admitted(&pod("", of_container));
+        let config = &job.task_groups[0].tasks[0].config;
+        assert_eq!(config.get("force_pull").and_then(Value::as_bool), expected);
+        assert!(config.contains_key("pod"));
+    }
+}

@@ -86,6 +86,29 @@ struct RedirectChain<'a> {
     wait: Duration,
 }
 
+/// The end of a [`RedirectChain`].
+struct ChainEnd {
+    url: UpstreamUrl,
+    /// No redirect has left the origin of the first URL.
+    is_at_origin: bool,
+    answer: UpstreamAnswer,
+}
+
+impl ChainEnd {
+    /// Returns the answer. A refusal of another host says nothing about the caller, and its challenge must not get the
+    /// credentials.
+    fn into_answer(self) -> Result<UpstreamAnswer, UpstreamError> {
+        if !self.is_at_origin && matches!(self.answer.status.as_u16(), 401 | 403) {
+            let reason = format!(
+                "it redirects to {}, which answers {}",
+                self.url.authority, self.answer.status
+            );
+            return Err(UpstreamError::Unusable(reason));
+        }
+        Ok(self.answer)
+    }
+}
+
 /// The client of one node, for all upstreams.
 #[derive(Default)]
 pub(super) struct UpstreamClient {
@@ -141,14 +164,14 @@ impl UpstreamClient {
             allows_loopback: true,
             wait: request.wait,
         };
-        let answer = self.follow(&chain).await?;
+        let answer = self.fetch(&chain).await?;
         if answer.status != StatusCode::UNAUTHORIZED {
             return Ok((answer, chain.authorization.is_some()));
         }
         self.tokens.remove(key);
         let authorization = self.log_in(&request, answer).await?;
         chain.authorization = Some(authorization.clone());
-        let answer = self.follow(&chain).await?;
+        let answer = self.fetch(&chain).await?;
         if answer.status != StatusCode::UNAUTHORIZED {
             self.tokens.put(key, authorization);
         }
@@ -169,19 +192,30 @@ impl UpstreamClient {
             Some(UpstreamChallenge::Basic) => return basic.ok_or(UpstreamError::Refused),
             None => return Err(UpstreamError::Refused),
         };
+        self.token(&realm, basic, refusal.is_local, request.wait).await
+    }
+
+    /// Returns the value of `Authorization` with a token from a token server.
+    async fn token(
+        &self,
+        realm: &UpstreamUrl,
+        basic: Option<HeaderValue>,
+        allows_loopback: bool,
+        wait: Duration,
+    ) -> Result<HeaderValue, UpstreamError> {
         let chain = RedirectChain {
             method: &Method::GET,
-            first: &realm,
+            first: realm,
             headers: HeaderMap::new(),
             authorization: basic,
-            allows_loopback: refusal.is_local,
-            wait: request.wait,
+            allows_loopback,
+            wait,
         };
-        let answer = successful(self.follow(&chain).await?).map_err(|error| match error {
+        let answer = successful(self.follow(&chain).await?.into_answer()?).map_err(|error| match error {
             UpstreamError::Missing => UpstreamError::NoToken,
             other => other,
         })?;
-        let body = answer.bytes(TOKEN_BYTES_MAX, request.wait).await?;
+        let body = answer.bytes(TOKEN_BYTES_MAX, wait).await?;
         let body: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
         let mut tokens = ["token", "access_token"]
             .into_iter()
@@ -195,7 +229,33 @@ impl UpstreamClient {
         }
     }
 
-    async fn follow(&self, chain: &RedirectChain<'_>) -> Result<UpstreamAnswer, UpstreamError> {
+    /// Follows the redirects of a request. If they lead to another registry that asks for a token, it gets an anonymous one.
+    async fn fetch(&self, chain: &RedirectChain<'_>) -> Result<UpstreamAnswer, UpstreamError> {
+        let end = self.follow(chain).await?;
+        let is_challenged = !end.is_at_origin && end.answer.status == StatusCode::UNAUTHORIZED;
+        let repository = repository_of(&end.url).filter(|_| is_challenged);
+        let challenge = repository.and_then(|path| UpstreamChallenge::parse(&end.answer.headers, path));
+        let Some(UpstreamChallenge::Bearer(realm)) = challenge else {
+            return end.into_answer();
+        };
+        let (realm, is_local) = (end.url.join(&realm)?, end.answer.is_local);
+        let token = match Box::pin(self.token(&realm, None, is_local, chain.wait)).await {
+            Err(UpstreamError::Refused) => return end.into_answer(),
+            token => token?,
+        };
+        let further = RedirectChain {
+            first: &end.url,
+            headers: chain.headers.clone(),
+            authorization: Some(token),
+            allows_loopback: is_local,
+            ..*chain
+        };
+        let mut last = Box::pin(self.follow(&further)).await?;
+        last.is_at_origin = false;
+        last.into_answer()
+    }
+
+    async fn follow(&self, chain: &RedirectChain<'_>) -> Result<ChainEnd, UpstreamError> {
         let (mut url, mut allows_loopback) = (chain.first.clone(), chain.allows_loopback);
         // A host that the request was sent on to cannot lead it back with the credentials.
         let mut is_at_origin = true;
@@ -215,18 +275,26 @@ impl UpstreamClient {
                 _ if !is_at_origin && method == Method::HEAD && answer.status == StatusCode::FORBIDDEN => {
                     method = Method::GET
                 }
-                // Its refusal says nothing about the caller, and its challenge must not get the credentials.
-                _ if !is_at_origin && matches!(answer.status.as_u16(), 401 | 403) => {
-                    let reason = format!("it redirects to {}, which answers {}", url.authority, answer.status);
-                    return Err(UpstreamError::Unusable(reason));
+                _ => {
+                    return Ok(ChainEnd {
+                        url,
+                        is_at_origin,
+                        answer,
+                    });
                 }
-                _ => return Ok(answer),
             }
         }
         Err(UpstreamError::Unusable(format!(
             "it redirects more than {REDIRECTS_MAX} times"
         )))
     }
+}
+
+/// Returns the repository in the URL of a manifest or a blob.
+fn repository_of(url: &UpstreamUrl) -> Option<&str> {
+    let path = url.target.split('?').next()?.strip_prefix("/v2/")?;
+    let (repository, kind) = path.rsplit_once('/')?.0.rsplit_once('/')?;
+    matches!(kind, "manifests" | "blobs").then_some(repository)
 }
 
 /// Returns the digest that an answer names, if that is one of SHA-256.

@@ -7,7 +7,7 @@ use axum::body::Body;
 use axum::http::{HeaderName, Method, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use revoada_content::{BlobInfo, BlobWriter, ContentError, ImageDigest};
-use revoada_core::access::AccessVerb;
+use revoada_core::access::{AccessVerb, OPERATOR};
 
 use super::RepositoryWrite;
 use crate::body::PacedBody;
@@ -45,6 +45,9 @@ impl RepositoryWrite<'_> {
             format!("{:032x}", u128::from_be_bytes(random)),
             registry.content.writer().await?,
         );
+        let access = registry.access.recent().await;
+        let exists = |user: &str| user == OPERATOR || user == &**self.caller.user() || access.policy().has_user(user);
+        registry.uploads.end_those_of_removed_users(exists);
         let upload = registry.uploads.begin(id, self.caller.user(), self.name, writer)?;
         let Some(digest) = digest else {
             return Ok(progress(&upload, reply(StatusCode::ACCEPTED, &[], Body::empty())));

@@ -244,3 +244,17 @@ async fn an_untrusted_node_gets_only_the_images_of_its_work() {
         test.as_work("edge", &[], line).await.is(403);
     }
 }
+
+#[tokio::test]
+async fn an_index_may_list_the_blobs_of_a_build_cache() {
+    let test = TestRegistry::start().await;
+    let mut parts = [descriptor("layer"), descriptor("{}")];
+    parts[0]["mediaType"] = "application/vnd.oci.image.layer.v1.tar+gzip".into();
+    parts[1]["mediaType"] = "application/vnd.buildkit.cacheconfig.v0".into();
+    let index = json!({"schemaVersion": 2, "mediaType": OCI_INDEX, "manifests": parts});
+    test.push_blob("shop", "layer").await;
+    let early = test.put_manifest("shop", "cache", &index).await;
+    early.fails(400, "MANIFEST_BLOB_UNKNOWN", "push that first");
+    test.push_blob("shop", "{}").await;
+    test.put_manifest("shop", "cache", &index).await.is(201);
+}

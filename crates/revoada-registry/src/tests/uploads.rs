@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use axum::body::Body;
 use futures::{StreamExt as _, stream};
+use revoada_store::access::AuthenticatedCaller;
 use revoada_store::access::testing::add_user;
 use tokio::time::{Instant, sleep};
 
@@ -170,4 +171,22 @@ async fn a_mount_needs_a_source_that_has_the_blob() {
     }
     let mounted = test.as_operator(&format!("{mount}&from=base"), &[], "").await.is(201);
     assert_eq!(test.get(mounted.header("location")).await.0.body(), "layer");
+}
+
+#[tokio::test]
+async fn the_uploads_of_removed_users_make_room() {
+    let (test, begin) = (TestRegistry::start().await, "POST /v2/shop/blobs/uploads/");
+    for user in ["ana", "bob"] {
+        add_user(&test.access, user, "edit", "").await.unwrap();
+        for _ in 0..USER_UPLOADS_MAX {
+            test.as_user(user, begin, "").await.is(202);
+        }
+    }
+    test.as_operator(begin, &[], "").await.is(429);
+    test.access
+        .remove_user(&AuthenticatedCaller::local(0), "ana")
+        .await
+        .unwrap();
+    test.begin().await;
+    test.as_user("bob", begin, "").await.is(429);
 }

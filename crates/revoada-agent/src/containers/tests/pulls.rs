@@ -13,6 +13,9 @@ use crate::LoopbackRegistry;
 use crate::containers::sources::is_held_by;
 use crate::fingerprint::go_architecture;
 
+/// podman's signature policy, in the home of the machine.
+const POLICY: &str = ".config/containers/policy.json";
+
 /// Returns a machine whose cluster mirrors `docker.io`, the port of its registry, and the task that answers there.
 async fn with_registry() -> (TestMachine, u16, JoinHandle<()>) {
     with_server("ours").await
@@ -32,6 +35,7 @@ async fn with_server(cluster: &str) -> (TestMachine, u16, JoinHandle<()>) {
     });
     let upstreams = Arc::new(|| vec![UpstreamRegistry::parse("docker.io").unwrap()]);
     let mut machine = TestMachine::scripted();
+    machine.write(POLICY, r#"{"default": [{"type": "insecureAcceptAnything"}]}"#);
     let settings = AgentSettings {
         registry: Some(LoopbackRegistry {
             port,
@@ -171,7 +175,7 @@ async fn an_image_of_a_declared_upstream_comes_through_the_mirror_or_else_direct
     assert_eq!(machine.read("credentials"), login.to_string());
     assert_eq!(machine.calls("tag")[1], "tag IMAGE docker.io/library/nginx:1");
     machine.write("refusal", "Error: 502 Bad Gateway");
-    start(&machine, config).await.unwrap_err();
+    start(&machine, config).await.unwrap();
     let calls = machine.calls("pull");
     let pulled: Vec<_> = calls
         .iter()
@@ -185,11 +189,74 @@ async fn an_image_of_a_declared_upstream_comes_through_the_mirror_or_else_direct
 }
 
 #[tokio::test]
+async fn an_image_with_a_signature_policy_is_pulled_by_its_own_name_and_no_copy_replaces_a_rejected_one() {
+    let (machine, _, _server) = with_registry().await;
+    machine.write(POLICY, r#"{"default": [{"type": "reject"}]}"#);
+    machine.write(
+        "refusal",
+        "Error: Source image rejected: Running image is rejected by policy.",
+    );
+    let error = start(&machine, json!({})).await.unwrap_err();
+    assert!(error.message.contains("signature policy"), "{error}");
+    assert_eq!(machine.calls("pull"), ["pull docker://docker.io/library/nginx:1"]);
+}
+
+#[tokio::test]
+async fn latest_is_pulled_as_in_the_system_of_the_job_and_a_failed_pull_uses_the_copy() {
+    let pod = json!([{}]);
+    for (config, is_compose, pulls) in [
+        (json!({"image": "r.test/app"}), false, 2),
+        (json!({"image": "r.test/app:latest", "force_pull": false}), false, 2),
+        (json!({"image": "r.test/app:1"}), false, 0),
+        (json!({"image": "localhost/app"}), false, 0),
+        (json!({"image": "r.test/app", "pod": pod}), false, 2),
+        (
+            json!({"image": "r.test/app", "pod": pod, "force_pull": false}),
+            false,
+            0,
+        ),
+        (json!({"image": "r.test/app", "network_mode": "none"}), true, 0),
+        (
+            json!({"image": "r.test/app", "network_mode": "none", "force_pull": true}),
+            true,
+            1,
+        ),
+    ] {
+        let machine = TestMachine::scripted();
+        machine.write("refusal", "Error: toomanyrequests");
+        let groups = json!([{"Name": "g", "Tasks": [{"Name": "t", "Config": config}]}]);
+        let job = json!({"Meta": {META_GROUP_NAMES: is_compose.to_string()}, "TaskGroups": groups});
+        let task = machine.place(&job, "g", WorkId(0), Vec::new()).remove(0);
+        for _start_and_restart in 0..2 {
+            machine.prepare(&task).await.unwrap();
+        }
+        assert_eq!(machine.calls("pull").len(), pulls, "{config}");
+    }
+}
+
+#[tokio::test]
+async fn a_recorded_digest_is_pulled_once_in_the_place_of_its_tag() {
+    let (machine, port, _server) = with_registry().await;
+    std::fs::remove_file(machine.home.path().join("present")).unwrap();
+    let meta = json!({revoada_scheduler::META_IMAGE: "localhost:5555/shop:1@sha256:12"});
+    let task = machine.task(json!({"Config": {"image": "localhost:5555/shop:1"}, "Meta": meta}), 0);
+    for _start_and_restart in 0..2 {
+        machine.prepare(&task).await.unwrap();
+    }
+    let pulls = machine.calls("pull");
+    assert!(
+        pulls.len() == 1 && pulls[0].ends_with(&format!("docker://localhost:{port}/shop@sha256:12")),
+        "{pulls:?}"
+    );
+}
+
+#[tokio::test]
 async fn another_server_at_the_port_of_the_registry_gets_no_pull() {
     let (machine, _, _server) = with_server("another").await;
     let config = json!({"force_pull": true, "auth": [{"username": "me", "password": "hidden"}]});
     start(&machine, config).await.unwrap();
-    let own = json!({"image": "localhost:5555/shop:1", "force_pull": true});
+    std::fs::remove_file(machine.home.path().join("present")).unwrap();
+    let own = json!({"image": "localhost:5555/shop:1"});
     let error = start(&machine, own).await.unwrap_err();
     assert!(
         error.is_recoverable && error.message.contains("is not responding"),
@@ -260,7 +327,7 @@ async fn an_image_whose_pull_ended_before_its_mark_is_refused_to_other_tasks_als
     let anonymous = json!({"image": "team/app:1"});
     // A pull that brings nothing takes nothing from others.
     machine.write("refusal", "Error: connection refused");
-    start(&machine, private.clone()).await.unwrap_err();
+    start(&machine, private.clone()).await.unwrap();
     start(&machine, anonymous.clone()).await.unwrap();
 
     std::fs::remove_file(machine.home.path().join("refusal")).unwrap();

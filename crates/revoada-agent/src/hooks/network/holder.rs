@@ -16,15 +16,20 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use parking_lot::{Condvar, Mutex};
+use parking_lot::Mutex;
 use revoada_net::route_table;
 use revoada_net::socket_table::listening_sockets;
+use revoada_scheduler::limits::TASKS_OUTLIVE_NODE;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags};
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags};
+use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, Interest};
 
+use super::listeners::listening_addresses;
 use super::nftables::{self, PROXY, PeerRule};
+use crate::system;
 
 /// Time limit of a request.
 const REQUEST_TIME: Duration = Duration::from_secs(10);
@@ -36,13 +41,17 @@ pub(super) const PORTS_MAX: usize = 64;
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(40);
 /// The longest time between two checks of the ports.
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(2);
+/// The interval at which the agent sends a heartbeat.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
 /// Time without an agent after which the holder exits and frees the ports. The supervisors have stopped the tasks by then.
-const ORPHAN_TIME: Duration = Duration::from_secs(600);
+const ORPHAN_TIME: Duration = TASKS_OUTLIVE_NODE.saturating_add(HEARTBEAT_INTERVAL);
+/// The answer to [`HolderRequest::KeepAlive`] of a holder that takes heartbeats. Older ones take any byte for the end.
+const TAKES_HEARTBEATS: &str = "heartbeats";
 
 /// A request to the holder.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum HolderRequest {
-    /// Returns the machine's address in the network, a space, and the engine's hosts file.
+    /// Returns the result of [`describe`].
     Describe,
     /// Replaces the rules for connections to other groups.
     Route(Vec<PeerRule>),
@@ -50,7 +59,8 @@ pub(crate) enum HolderRequest {
     Listen,
     /// Returns a connection to a port of the network.
     Connect(u16),
-    /// Keeps the holder alive as long as the connection lasts. With `true`, a line follows whenever the listening ports change.
+    /// Keeps the holder alive as long as the connection lasts, and its heartbeats once they have begun.
+    /// With `true`, a line follows whenever the listening ports change.
     #[serde(rename = "Attend")] // A holder outlives an upgrade of its node.
     KeepAlive(bool),
 }
@@ -92,8 +102,17 @@ impl HolderAnswer {
         }
     }
 
-    /// Waits for the next list of listening ports.
+    /// Waits for the next list of listening ports, and sends heartbeats meanwhile.
     pub async fn ports(&mut self) -> io::Result<Vec<u16>> {
+        while self.text == TAKES_HEARTBEATS {
+            self.rest.get_mut().write_all(b"\n").await?;
+            if tokio::time::timeout(HEARTBEAT_INTERVAL, self.rest.fill_buf())
+                .await
+                .is_ok()
+            {
+                break;
+            }
+        }
         Ok(serde_json::from_slice(self.line().await?.as_bytes())?)
     }
 
@@ -147,13 +166,14 @@ struct NetworkHolder {
     proxy: Mutex<Option<TcpListener>>,
     /// The listening ports at the last check, with their addresses.
     listening: Mutex<BTreeMap<u16, IpAddr>>,
-    /// Number of agents that keep it alive.
-    agents: Mutex<usize>,
-    agents_changed: Condvar,
+    /// The time at which an agent last showed life.
+    agent_seen: Mutex<Option<Instant>>,
 }
 
-/// Serves requests on a socket, until no agent has kept it alive for [`ORPHAN_TIME`].
+/// Serves requests on a socket, until SIGTERM arrives or no agent has shown life for [`ORPHAN_TIME`].
 pub(super) fn serve(path: &Path) -> io::Result<()> {
+    // The first process of a container ignores the signals that it does not take. The threads inherit the mask.
+    let (signals, start) = (system::receive_signals(&[Signal::TERM, Signal::INT])?, Instant::now());
     let listener = UnixListener::bind(path)?;
     // The agent may be another user. Only it reaches the folder.
     std::fs::set_permissions(path, Permissions::from_mode(0o666))?;
@@ -171,16 +191,22 @@ pub(super) fn serve(path: &Path) -> io::Result<()> {
             }
         }
     })?;
-    let (mut agents, changed) = (holder.agents.lock(), &holder.agents_changed);
     loop {
-        changed.wait_while(&mut agents, |agents| *agents > 0);
-        if changed
-            .wait_while_for(&mut agents, |agents| *agents == 0, ORPHAN_TIME)
-            .timed_out()
-        {
+        let silence = holder.agent_seen.lock().unwrap_or(start).elapsed();
+        let Some(rest) = ORPHAN_TIME.checked_sub(silence) else {
+            return Ok(());
+        };
+        let limit = Timespec::try_from(rest).unwrap_or_default();
+        if let Ok(1..) = poll(&mut [PollFd::new(&signals, PollFlags::IN)], Some(&limit)) {
             return Ok(());
         }
     }
+}
+
+/// Returns the default gateway of this process's network, a space, and the engine's hosts file.
+pub(crate) fn describe() -> String {
+    let hosts = std::fs::read_to_string("/etc/hosts").unwrap_or_default();
+    format!("{} {hosts}", gateway().unwrap_or(Ipv4Addr::LOCALHOST))
 }
 
 impl NetworkHolder {
@@ -198,20 +224,12 @@ impl NetworkHolder {
         let HolderRequest::KeepAlive(reports) = request else {
             return Ok(());
         };
-        *self.agents.lock() += 1;
-        self.agents_changed.notify_all();
-        let ended = self.keep_alive(stream, reports);
-        *self.agents.lock() -= 1;
-        self.agents_changed.notify_all();
-        ended
+        self.keep_alive(stream, reports)
     }
 
     fn execute(&self, request: &HolderRequest) -> io::Result<(String, Option<OwnedFd>)> {
         let socket = match request {
-            HolderRequest::Describe => {
-                let hosts = std::fs::read_to_string("/etc/hosts").unwrap_or_default();
-                return Ok((format!("{} {hosts}", gateway().unwrap_or(Ipv4Addr::LOCALHOST)), None));
-            }
+            HolderRequest::Describe => return Ok((describe(), None)),
             HolderRequest::Route(rules) => {
                 self.proxy()?;
                 nftables::replace(rules)?;
@@ -219,7 +237,7 @@ impl NetworkHolder {
             }
             HolderRequest::Listen => Some(self.proxy()?.into()),
             HolderRequest::Connect(port) => Some(self.connect(*port)?.into()),
-            HolderRequest::KeepAlive(_) => None,
+            HolderRequest::KeepAlive(_) => return Ok((TAKES_HEARTBEATS.to_owned(), None)),
         };
         Ok((String::new(), socket))
     }
@@ -248,8 +266,11 @@ impl NetworkHolder {
 
     fn keep_alive(&self, mut stream: UnixStream, reports: bool) -> io::Result<()> {
         let (start, mut reported) = (Instant::now(), None);
+        let (mut next_check, mut has_heartbeats) = (start, false);
+        // Without the kernel's socket diagnostics, each check costs milliseconds.
+        let interval_min = listening_addresses().map_or(POLL_INTERVAL_MAX, |_| POLL_INTERVAL_MIN);
         loop {
-            if reports {
+            if reports && Instant::now() >= next_check {
                 let listening = listening_ports();
                 let ports: Vec<u16> = listening.keys().copied().take(PORTS_MAX).collect();
                 *self.listening.lock() = listening;
@@ -257,18 +278,26 @@ impl NetworkHolder {
                     stream.write_all(&line_of(&ports)?)?;
                     reported = Some(ports);
                 }
+                next_check = Instant::now() + (start.elapsed() / 50).clamp(interval_min, POLL_INTERVAL_MAX);
             }
-            let period = (start.elapsed() / 50).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX);
-            stream.set_read_timeout(reports.then_some(period))?;
-            match stream.read(&mut [0]) {
-                Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {}
+            let until_check = next_check.saturating_duration_since(Instant::now());
+            let wait = if reports { until_check } else { HEARTBEAT_INTERVAL };
+            stream.set_read_timeout(Some(wait.max(Duration::from_millis(1))))?;
+            let is_heartbeat = match stream.read(&mut [0]) {
+                Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => false,
+                Ok(1..) => true,
                 result => return result.map(drop),
+            };
+            has_heartbeats |= is_heartbeat;
+            // The connection of a frozen agent stays open. An agent of version 0.7.0 has no other way to show life.
+            if is_heartbeat || !has_heartbeats {
+                *self.agent_seen.lock() = Some(Instant::now());
             }
         }
     }
 }
 
-/// Returns the default gateway, which is the machine.
+/// Returns the default gateway.
 fn gateway() -> Option<Ipv4Addr> {
     let routes = route_table::read();
     let default = routes.iter().find(|route| route.destination.is_unspecified())?;
@@ -284,8 +313,10 @@ fn own_address() -> Option<IpAddr> {
 
 /// Returns the ports that other groups may reach, with their addresses.
 fn listening_ports() -> BTreeMap<u16, IpAddr> {
-    let addresses = listening_sockets().into_iter().map(|socket| socket.address);
-    addresses
+    let of_table = |_| listening_sockets().into_iter().map(|socket| socket.address).collect();
+    listening_addresses()
+        .unwrap_or_else(of_table)
+        .into_iter()
         .filter(is_reachable)
         .map(|address| (address.port(), address.ip()))
         .collect()

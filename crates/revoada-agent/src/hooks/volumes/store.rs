@@ -131,7 +131,7 @@ impl NodeVolumes {
     pub async fn remove(&self, engine_name: &str) -> Result<(), TaskSetupError> {
         let engine = self.containers.engine().await?;
         let failed = |error: EngineCallError| error.during("delete a volume");
-        // The containers of a node's former identity are never deleted otherwise.
+        // No sweep deletes the containers of a former node that had another folder.
         let filter = format!("--filter=volume={engine_name}");
         let ended = [
             "--filter=label=dev.revoada.agent",

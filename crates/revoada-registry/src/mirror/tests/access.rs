@@ -140,3 +140,18 @@ async fn the_target_of_a_redirect_gets_no_credentials() {
         assert!(error.message.ends_with("it redirects more than 5 times"), "{error}");
     }
 }
+
+#[tokio::test]
+async fn a_registry_behind_a_redirect_gets_an_anonymous_token_and_no_credentials() {
+    let (upstream, image, mirror) = start(MockLogin::Basic, 100).await;
+    let other = MockUpstream::start(MockLogin::StrictToken, None).await;
+    other.push("1", 1, 100);
+    upstream.state().is_private = true;
+    upstream.state().cdn = Some(format!("http://{}", other.address));
+    other.state().is_private = true;
+    let error = mirror.open(&image.layer, ANA).await.err().unwrap();
+    assert!(error.message.ends_with("which answers 401 Unauthorized"), "{error}");
+    other.state().is_private = false;
+    mirror.pull(&image, ANA).await;
+    assert!(other.count("Bearer public") > 0 && other.count("Basic") == 0);
+}

@@ -215,6 +215,52 @@ async fn a_user_pushes_after_a_login_and_people_and_jobs_run_the_image_on_other_
     assert!(!logins.contains("localhost"), "{logins}");
 }
 
+#[tokio::test]
+async fn a_push_and_an_apply_deploy_a_build_and_a_collection_deletes_the_pulled_images() {
+    let tools = ["podman", "runc", "busybox"];
+    if let Some(why) = Hosts::missing_without_cuts().or_else(|| missing(&tools, &["podman", "--version"])) {
+        return not_run("content::work", &why);
+    }
+    let (hosts, folder) = (Hosts::new(1), tempfile::Builder::new().prefix("rvw").tempdir().unwrap());
+    let host = ShellHost::new(&hosts, 0, folder.path());
+    let place = format!("--dir node --listen {}:7100", Hosts::address(0));
+    host.does(&format!(
+        "revoada init lab --api nomad {place}; revoada login --dir node"
+    ));
+    let call = async |path: &str, body: serde_json::Value| {
+        let socket = host.home.join("node/control.sock");
+        let stream = tokio::net::UnixStream::connect(socket).await.unwrap();
+        let request = hyper::Request::put(format!("/v1/nomad/v1{path}")).header("host", "localhost");
+        let request = request.body(axum::body::Body::from(body.to_string())).unwrap();
+        let answer = revoada_net::http_client::exchange(stream, request, 1 << 20)
+            .await
+            .unwrap();
+        assert_eq!(answer.status(), 200, "{path}: {answer:?}");
+    };
+    for version in ["build-1", "build-2"] {
+        host.push("localhost:5555/shop:1", version);
+        host.runs_job("shop", "node-1", "600", version).await;
+    }
+    assert!(
+        host.does("revoada --dir node apply -f job.nomad.hcl")
+            .contains("unchanged")
+    );
+    call("/job/shop/revert", json!({"JobVersion": 0})).await;
+    until("the first build runs again", 3 * PATIENCE, async || {
+        let printed = host.run("podman exec $(podman ps -q) /bin/busybox cat /version").stdout;
+        (printed == b"build-1\n").then_some(()).ok_or(format!("{printed:?}"))
+    })
+    .await;
+
+    host.does("tar -C image -c . | podman import - localhost/mine:1; revoada --dir node job stop --purge shop");
+    until("only the user's image is left", 3 * PATIENCE, async || {
+        call("/client/gc", json!({})).await;
+        let images = host.does("podman images --all --format '{{.Repository}}'");
+        (images == "localhost/mine\n").then_some(()).ok_or(images)
+    })
+    .await;
+}
+
 #[test]
 fn two_clusters_of_up_get_a_port_each_and_keep_it_and_no_login_goes_to_the_other_one() {
     if let Some(why) = Hosts::missing_without_cuts() {
@@ -302,4 +348,33 @@ async fn an_image_that_a_job_names_by_its_digest_outlives_the_retention() {
     rig.call_patiently(0, "DELETE", "/v1/job/shop?purge=true", &json!(null))
         .await;
     is_deleted(&named).await;
+}
+
+#[tokio::test]
+async fn the_build_that_an_older_version_has_recorded_outlives_the_retention() {
+    let mut rig = JobsRig::prepare_as("solo", 1, |draft| {
+        with_jobs(draft);
+        draft.strategy.content.retention = Duration::from_secs(2);
+    });
+    let registry = RegistryClient::enable(&mut rig.cluster).remove(0);
+    rig.start().await;
+    registry.ready().await;
+    let mut job = raw_job("shop", "");
+    job["TaskGroups"][0]["Count"] = 0.into();
+    let task = &mut job["TaskGroups"][0]["Tasks"][0];
+    task["Driver"] = "podman".into();
+    task["Config"] = json!({"image": "localhost:5555/shop:1"});
+    let [older, unused, newest] = ["older", "unused", "newest"].map(|text| TestImage::of_file(text.as_bytes()));
+    for (image, is_deployed) in [(&older, true), (&unused, false), (&newest, true)] {
+        registry.push("shop", "1", image).await.unwrap();
+        if is_deployed {
+            rig.submit(0, &job).await;
+        }
+    }
+    let path = format!("/v2/shop/manifests/{}", unused.digest());
+    until("the build that no version has is deleted", PATIENCE, async || {
+        registry.expect(404, "GET", &path, Default::default()).await
+    })
+    .await;
+    assert_eq!(registry.pull("shop", &older.digest().to_string()).await, Ok(older));
 }

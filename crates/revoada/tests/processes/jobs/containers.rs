@@ -3,11 +3,12 @@
 use std::fs;
 use std::process::Command;
 
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 use super::JobsRig;
 use super::rig::{declare_steady, printed, succeeds};
-use crate::support::{Hosts, PATIENCE, missing, not_run, until};
+use crate::support::{Hosts, PATIENCE, missing, not_run, program, until};
 
 /// `db` and `web` both listen on port 80, and neither publishes it. `counter` writes to the volume of its image. `late`
 /// fails once, and is not restarted.
@@ -242,4 +243,65 @@ async fn overlapping_folders_are_one_volume_in_which_apply_keeps_changed_files()
     rig.file("compose.yaml", &format!("name: files\nservices: {{alone: {alone}}}\n"));
     rig.revoada(0, &["apply", "-f", "compose.yaml"]);
     assert_eq!(logged(&rig, "job/files", "still", 1).await, ["still theirs"]);
+}
+
+/// Each service relies on defaults of Docker that podman does not have.
+const FOR_DOCKER: &str = "\
+name: defaults
+services:
+  strict:
+    image: localhost/bb:1
+    user: '1000'
+    read_only: true
+    working_dir: /srv/app
+    tmpfs: ['/data:mode=755,uid=1009,gid=1009']
+    command: sh -c 'touch /dev/shm/x && httpd -p 80 && ! touch /tmp/x && echo strict $$PWD $$(stat -c %u /data)'
+  ping:
+    image: localhost/bb:1
+    command: sh -c 'ping -c 1 127.0.0.1 && echo ping-works'
+  greedy:
+    image: localhost/bb:1
+    mem_limit: 16m
+    command: sh -c 'sleep 1; exec dd if=/dev/zero of=/dev/null bs=100M count=1'
+";
+
+#[tokio::test]
+async fn a_file_for_docker_runs_under_podman_and_a_kill_for_memory_is_named() {
+    if let Some(why) = Hosts::missing().or_else(|| missing(&["podman", "runc", "busybox"], &["podman", "--version"])) {
+        return not_run("jobs::containers", &why);
+    }
+    let hosts = Hosts::new(1);
+    let mut rig = JobsRig::prepare_on_as(&hosts, "solo", declare_steady);
+    with_podman(&mut rig);
+    rig.start().await;
+    rig.file("compose.yaml", FOR_DOCKER);
+    rig.revoada(0, &["apply", "-f", "compose.yaml"]);
+    logged(&rig, "job/defaults", "strict /srv/app 1009", 1).await;
+    logged(&rig, "job/defaults", "ping-works", 1).await;
+    until(
+        "the kill is named, if the machine limits memory",
+        3 * PATIENCE,
+        async || {
+            let events = rig
+                .call(0, "GET", "/v1/job/defaults/allocations", &Value::Null)?
+                .to_string();
+            let is_named = events.contains("OOM Killed") || events.contains("without its limits of");
+            is_named.then_some(()).ok_or(events)
+        },
+    )
+    .await;
+}
+
+/// As the first process of a container, the holder would ignore a signal that it leaves to the default action.
+#[tokio::test]
+async fn the_holder_of_a_network_takes_sigterm_and_exits() {
+    let folder = tempfile::tempdir().unwrap();
+    let (socket, mut command) = (folder.path().join("socket"), Command::new(program()));
+    let mut holder = command.args(["task", "network"]).arg(&socket).spawn().unwrap();
+    until("the holder listens", PATIENCE, async || {
+        socket.exists().then_some(()).ok_or("no socket".to_owned())
+    })
+    .await;
+    kill_process(Pid::from_child(&holder), Signal::TERM).unwrap();
+    assert!(holder.wait().unwrap().success());
 }

@@ -23,6 +23,8 @@ use crate::output::{note, printable};
 
 /// Time limit for the scheduler's verdict on a job that is stored.
 const EVALUATION_LIMIT: Duration = Duration::from_secs(3);
+/// The scheduler's reason for a node that lacks a task's driver.
+const MISSING_DRIVERS: &str = "missing drivers";
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// The result of a submission or a plan.
@@ -314,9 +316,35 @@ pub async fn unplaced(context: &CommandContext, named: &NamedJob, answer: &JobCh
         }
         FailedPlacements::new()
     };
-    tokio::time::timeout(EVALUATION_LIMIT, verdict)
+    let failed = tokio::time::timeout(EVALUATION_LIMIT, verdict)
         .await
-        .unwrap_or_default()
+        .unwrap_or_default();
+    // A node that has just started reports its container engine a moment after it has registered.
+    let lacks_driver = failed
+        .values()
+        .any(|one| one.constraint_filtered.contains_key(MISSING_DRIVERS));
+    if lacks_driver && let Ok(Some(())) = tokio::time::timeout(EVALUATION_LIMIT, until_placed(context, named, id)).await
+    {
+        return FailedPlacements::new();
+    }
+    failed
+}
+
+/// Waits until the allocations are placed that an evaluation has left to a blocked one. Returns none if that is unknown.
+async fn until_placed(context: &CommandContext, named: &NamedJob, evaluation: &str) -> Option<()> {
+    let mut id = evaluation.to_owned();
+    loop {
+        let request = NomadRequest::get(&["evaluation", &id]);
+        let found: Value = named.call(context, request).await.ok()?;
+        match (
+            found["BlockedEval"].as_str().unwrap_or_default(),
+            found["Status"].as_str()?,
+        ) {
+            ("", "blocked") => tokio::time::sleep(5 * PAUSE).await,
+            ("", status) => return (status == "complete").then_some(()),
+            (blocked, _) => blocked.clone_into(&mut id),
+        }
+    }
 }
 
 /// Stops a job, and deletes it with the secrets of its Compose file. Returns the revision; none if it does not exist.
