@@ -27,6 +27,18 @@ pub async fn join_cluster(
     machine: &JoiningMachine,
     progress: impl FnMut(JoinProgress) + Send,
 ) -> Result<JoinedNode, JoinClusterError> {
+    join_cluster_as(machine, None, progress).await
+}
+
+/// Joins as [`join_cluster`] does, and asks to be called `name`. The cluster prefers a name that the token has.
+///
+/// # Errors
+/// [`JoinClusterError`].
+pub async fn join_cluster_as(
+    machine: &JoiningMachine,
+    name: Option<&str>,
+    progress: impl FnMut(JoinProgress) + Send,
+) -> Result<JoinedNode, JoinClusterError> {
     let listen = |error: BootError| JoinClusterError::Listen(Box::new(error));
     let gate = Arc::new(ClosedGate::of(machine));
     let transport = NodeTransport::new(&machine.key, gate);
@@ -38,7 +50,7 @@ pub async fn join_cluster(
     // Members connect back to check that they reach this machine. Dropping the task closes the port for the node.
     let mut answering = tokio::task::JoinSet::new();
     answering.spawn(transport.clone().serve(listener, BTreeMap::new()));
-    let joined = ask_to_join(machine, &transport, progress).await;
+    let joined = ask_to_join(machine, name, &transport, progress).await;
     answering.shutdown().await;
     joined
 }

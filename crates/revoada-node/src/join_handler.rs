@@ -103,6 +103,7 @@ async fn join<R: Runtime>(
         address,
         source: Some(joiner.address.ip().to_canonical()),
         is_reached: false,
+        name: request.name,
         zone: request.zone,
         rack: request.rack,
     };

@@ -173,7 +173,7 @@ pub(crate) async fn join_or_read(
     ));
     // Members connect back to check that they reach this machine.
     cluster.net.listen(place, process, transport.clone(), BTreeMap::new());
-    let joined = ask_to_join(&machine, &transport, |_| {}).await;
+    let joined = ask_to_join(&machine, None, &transport, |_| {}).await;
     cluster.net.deafen(place);
     let joined = joined.map_err(|error| ErrorChain(&error).to_string())?;
 

@@ -47,6 +47,9 @@ pub(crate) struct CheckedJoiner {
     pub source: Option<IpAddr>,
     /// The member has reached it there. Without that, the leader only decides whether the machine may join.
     pub is_reached: bool,
+    /// The name that it asks for, which nobody has validated yet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
     pub zone: Option<String>,
     pub rack: Option<String>,
 }
@@ -398,10 +401,14 @@ pub(crate) async fn admit<R: Runtime>(
             _ => denied(&refusal.why),
         })?;
     }
-    let name = match (&terms.name, lost) {
-        (Some(name), _) => name.clone(),
-        (None, Some(record)) => record.name.clone(),
-        (None, None) => driver
+    let name = match (&terms.name, lost, &joiner.name) {
+        (Some(name), _, _) => name.clone(),
+        (None, Some(record), _) => record.name.clone(),
+        (None, None, Some(asked)) => {
+            driver.consensus.read(|state| check_asked_name(state, &node, asked))?;
+            asked.clone()
+        }
+        (None, None, None) => driver
             .consensus
             .read(|state| free_name(&observed.roles, state.untrusted())),
     };
@@ -484,6 +491,17 @@ pub(crate) fn seeds<R: Runtime>(driver: &RoleDriver<R>, node: &NodeId) -> Vec<So
         .into_iter()
         .filter(|contact| contact.id != *node);
     others.map(|contact| contact.address).collect()
+}
+
+/// Refuses a name that a machine asks for, if it is invalid or an untrusted node has it.
+fn check_asked_name(state: &ReplicatedState, node: &NodeId, name: &str) -> Result<(), JoinRefusal> {
+    let denied = |why: &dyn std::fmt::Display| JoinRefusal::new(JoinRefusalKind::Denied, why.to_string());
+    let terms = JoinTerms {
+        name: Some(name.to_owned()),
+        ..JoinTerms::default()
+    };
+    terms.check().map_err(|why| denied(&why))?;
+    state.untrusted().check_unknown(node, name).map_err(|why| denied(&why))
 }
 
 /// Returns the first unused name of the form `node-N`.

@@ -92,13 +92,14 @@ impl JoiningMachine {
 }
 
 /// Asks the members of a cluster to let a machine join, until one of them does or refuses. Waits without a limit for an
-/// operator to admit the machine's key. `transport` has the machine's key, and listens. Cancel-safe: asking again gives
-/// the same result.
+/// operator to admit the machine's key. The machine asks to be called `name`. `transport` has the machine's key, and
+/// listens. Cancel-safe: asking again gives the same result.
 ///
 /// # Errors
 /// [`JoinClusterError`].
 pub async fn ask_to_join<R: Runtime>(
     machine: &JoiningMachine,
+    name: Option<&str>,
     transport: &NodeTransport<R>,
     mut progress: impl FnMut(JoinProgress) + Send,
 ) -> Result<JoinedNode, JoinClusterError> {
@@ -123,6 +124,7 @@ pub async fn ask_to_join<R: Runtime>(
                     cluster: machine.token.as_ref().map(|token| token.cluster),
                     address: machine.address(),
                     proof,
+                    name: name.map(str::to_owned),
                     zone: machine.zone.clone(),
                     rack: machine.rack.clone(),
                     clock_ms: (machine.clock_ms)(),

@@ -25,6 +25,9 @@ pub struct JoinRequest {
     pub address: SocketAddr,
     /// The proof that it holds a token. Without one, an operator must have admitted its key.
     pub proof: Option<JoinTokenProof>,
+    /// The name that it asks for. A name in its token wins, and members before version 0.8.0 ignore it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
     /// Its zone, if one is configured.
     pub zone: Option<String>,
     /// Its rack, if one is configured.

@@ -245,6 +245,7 @@ impl HostileNode {
             cluster: None,
             address: self.cluster().net.address_of(self.machine.place),
             proof: self.chance.permille(700).then_some(proof),
+            name: None,
             zone: None,
             rack: None,
             clock_ms: BEGINNING_MS,

@@ -165,7 +165,7 @@ impl OutsideMachine {
         };
         let transport = self.transport(Arc::new(ClosedGate::of(&machine)));
         net.listen(self.place, self.process.clone(), transport.clone(), BTreeMap::new());
-        let joined = ask_to_join(&machine, &transport, |_| {}).await;
+        let joined = ask_to_join(&machine, None, &transport, |_| {}).await;
         net.deafen(self.place);
         joined.map_err(chain)
     }

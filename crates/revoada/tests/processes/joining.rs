@@ -29,6 +29,23 @@ const STEPS: &[Failpoint] = &[
 ];
 
 #[tokio::test]
+async fn a_machine_chooses_its_name_unless_its_token_has_one_or_the_name_is_taken() {
+    let site = Site::new();
+    let first = site.machine("a");
+    first.does(&["init", "lab", "--node-name", "attic"], "");
+    let (second, third) = (site.machine("b"), site.machine("c"));
+    let token = first.token(&[]);
+    let refusal = second.refuses(&["join", "--node-name", "attic"], &token);
+    assert!(refusal.contains("the name attic is taken"), "{refusal}");
+    let refusal = second.refuses(&["join", "--node-name", "../up"], &token);
+    assert!(refusal.contains("--node-name"), "{refusal}");
+    second.does(&["join", "--node-name", "cellar"], &token);
+    let joined = third.does(&["join", "--node-name", "mine"], &first.token(&["--name", "garage"]));
+    assert_eq!(joined, "joined as garage\n");
+    first.is_whole(&["attic", "cellar", "garage"]).await;
+}
+
+#[tokio::test]
 async fn a_cluster_grows_by_one_command_on_each_machine_and_shrinks_again() {
     let site = Site::new();
     let first = site.first("lab");

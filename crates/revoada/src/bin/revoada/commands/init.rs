@@ -9,6 +9,7 @@ use revoada_core::FeatureLevel;
 use revoada_core::cluster_file::{ClusterFile, InitialMember};
 use revoada_core::declaration::{ClusterDeclaration, DeclarationFormat, FaceKind, prescribed_for};
 use revoada_core::error::ErrorKind;
+use revoada_core::joining::{JoinRefused, JoinTerms};
 use revoada_core::text::shell_word;
 use revoada_mesh::identity::load_or_create;
 use revoada_net::durable_file::FileReaders;
@@ -35,6 +36,9 @@ const HTTP_PORT: u16 = 7_200;
 /// Addresses and place of this machine's node.
 #[derive(Debug, Args)]
 pub struct MachineArguments {
+    /// Name of this machine's node, unless the join token has one [default: the first free one of node-1, node-2, ...]
+    #[arg(long, value_name = "NAME", value_parser = node_name)]
+    pub node_name: Option<String>,
     /// Address and port for other nodes [default: 0.0.0.0:7100; without IPv4, [::]:7100]
     #[arg(long, value_name = "IP:PORT")]
     pub listen: Option<SocketAddr>,
@@ -50,6 +54,14 @@ pub struct MachineArguments {
     /// Rack of this machine, for the placement of voters
     #[arg(long)]
     pub rack: Option<String>,
+}
+
+fn node_name(text: &str) -> Result<String, JoinRefused> {
+    let terms = JoinTerms {
+        name: Some(text.to_owned()),
+        ..JoinTerms::default()
+    };
+    terms.check().map(|()| text.to_owned())
 }
 
 impl MachineArguments {
@@ -70,6 +82,7 @@ impl MachineArguments {
         // The other addresses belong to the one on which that node listened.
         let unmoved = Some(former).filter(|_| self.listen.is_none_or(|listen| listen == former.listen));
         Self {
+            node_name: self.node_name.clone(),
             listen: self.listen.or(Some(former.listen)),
             advertise: self.advertise.or_else(|| unmoved?.advertise),
             http: self.http.or_else(|| Some(unmoved?.http.as_ref()?.listen)),
@@ -137,13 +150,14 @@ pub fn move_listener(config: &mut NodeConfig, listen: SocketAddr) {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  revoada init lab                              as root, on the first machine
+  revoada init lab --api jobs                   as root, on the first machine
+  revoada init lab --api jobs --node-name attic
   revoada --dir ./one init lab --listen 127.0.0.1:7100        to try it
-  revoada init lab --api nomad                  a cluster that runs jobs
   revoada init lab --print > cluster.yaml       a declaration to edit
   revoada init --declaration cluster.yaml       uses the edited file
 
-Then `revoada join-token create` prints a token for `revoada join` on the next
+With --api jobs, the cluster runs Compose files, Nomad jobs and Pods. Then
+`revoada join-token create` prints a token for `revoada join` on the next
 machine. With three or more machines, the cluster tolerates a failure.
 
 The configuration is /etc/revoada/node.yaml, the data is in /var/lib/revoada,
@@ -155,7 +169,7 @@ pub struct InitArguments {
     /// Your own declaration, in YAML, JSON or HCL
     #[arg(long, value_name = "FILE", conflicts_with = "name")]
     pub declaration: Option<PathBuf>,
-    /// API to serve besides revoada's own, as with `revoada up`; nomad runs jobs
+    /// API to serve besides revoada's own, as with `revoada up`: jobs, kubernetes or etcd
     #[arg(long, alias = "face", value_name = "KIND", conflicts_with = "declaration")]
     pub api: Option<String>,
     /// Prints the declaration, in YAML with explanations, and changes nothing
@@ -184,9 +198,10 @@ pub async fn run(context: &CommandContext, arguments: &InitArguments) -> Command
     }
     folders.finish_deletion()?;
     folders.must_be_unused()?;
+    let name = arguments.machine.node_name.as_deref().unwrap_or(FIRST_NODE);
     let declaration = declaration(arguments)?;
     check::must_be_supported(&declaration, check::nodes_min(&declaration))?;
-    if let Some(witness) = declaration.witness().filter(|witness| *witness != FIRST_NODE) {
+    if let Some(witness) = declaration.witness().filter(|witness| *witness != name) {
         return Err(CliError::invalid(format!("the witness {witness} has not joined yet")).hint(
             "declare the topology quorum-3m, in which the same three machines vote; or add the witness with `revoada \
              apply` after it has joined",
@@ -206,7 +221,7 @@ pub async fn run(context: &CommandContext, arguments: &InitArguments) -> Command
             config.display()
         ));
     }
-    let mut config = arguments.machine.config(&folders, FIRST_NODE);
+    let mut config = arguments.machine.config(&folders, name);
     if declaration.face().kind() == FaceKind::Nomad && !ports::is_free(JobsConfig::USUAL_ADDRESS) {
         // Another program has the usual port, such as a Nomad agent, and must not receive this cluster's token.
         let taken = [Some(config.listen), config.http.as_ref().map(|http| http.listen)]
@@ -222,7 +237,7 @@ pub async fn run(context: &CommandContext, arguments: &InitArguments) -> Command
     adopt_token(&folders)?;
     let key = load_or_create(&folders.key(), random_bytes)
         .map_err(|error| CliError::because(ErrorKind::Invalid, "the key of the node cannot be used", &error))?;
-    let mut member = InitialMember::named(FIRST_NODE);
+    let mut member = InitialMember::named(name);
     member.zone.clone_from(&arguments.machine.zone);
     member.rack.clone_from(&arguments.machine.rack);
     let token = digest_of_token_file(&folders.token())?;
@@ -232,13 +247,12 @@ pub async fn run(context: &CommandContext, arguments: &InitArguments) -> Command
     folders.write(&folders.cluster_file(), &cluster_file.render(), FileReaders::Everyone)?;
     folders.write_config(&config)?;
     let boots = folders.start().await?;
-    if !folders.is_seen(FIRST_NODE).await? {
+    if !folders.is_seen(name).await? {
         note("the node is not the leader yet: `revoada status` shows when it is");
     }
     let cluster = cluster_file.declaration().name();
     note_reboots(&folders, boots);
-    let value =
-        json!({"cluster": cluster, "digest": cluster_file.digest(), "node": FIRST_NODE, "listen": config.listen});
+    let value = json!({"cluster": cluster, "digest": cluster_file.digest(), "node": name, "listen": config.listen});
     let mut nomad = None;
     if cluster_file.declaration().face().kind() == FaceKind::Nomad {
         let endpoint = Some(folders.control().into());
@@ -247,12 +261,13 @@ pub async fn run(context: &CommandContext, arguments: &InitArguments) -> Command
                 endpoint,
                 ..context.clone()
             },
-            vec![FIRST_NODE],
+            vec![name],
         )
         .await;
         nomad = Some(NomadEnvironment::of_machine(&folders, &config)?);
     }
-    let exports = nomad.as_ref().map(NomadEnvironment::exports).unwrap_or_default();
+    let exports = nomad.as_ref().map(|nomad| nomad.unasked(context.out.device()));
+    let exports = exports.unwrap_or_default();
     let value = WithNomadEnvironment {
         result: &value,
         environment: nomad.as_ref(),
@@ -261,9 +276,9 @@ pub async fn run(context: &CommandContext, arguments: &InitArguments) -> Command
         None => "to add a machine, run `revoada join-token create` here and `revoada join` there\n",
         Some(_) => "",
     };
-    context.out.value(&value, || {
-        format!("{cluster}: this machine is {FIRST_NODE}\n{exports}{next}")
-    })?;
+    context
+        .out
+        .value(&value, || format!("{cluster}: this machine is {name}\n{exports}{next}"))?;
     Ok(CommandExit::Done)
 }
 

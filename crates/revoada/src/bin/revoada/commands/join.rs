@@ -7,7 +7,7 @@ use clap::Args;
 use revoada::node::JOINED_AT;
 use revoada::node::config::{NodeConfig, SeedNodes};
 use revoada::node::joining::{
-    JoinClusterError, JoinProgress, JoinToken, JoinedNode, JoiningMachine, UntrustedMembership, join_cluster,
+    JoinClusterError, JoinProgress, JoinToken, JoinedNode, JoiningMachine, UntrustedMembership, join_cluster_as,
 };
 use revoada_attest::NodeKey;
 use revoada_core::NodeId;
@@ -34,6 +34,7 @@ use crate::output::note;
 Examples:
   revoada join                          asks for the token
   revoada join < token                  reads it from a file
+  revoada join --node-name attic        instead of the next free node-N
   revoada join --to 10.0.0.1            without a token
 
 `revoada join-token create`, on a node of the cluster, prints a token. Without
@@ -83,6 +84,7 @@ pub async fn run(context: &CommandContext, arguments: &JoinArguments) -> Command
             }
             must_be_of(token.as_ref(), &folders, config)?;
             discard_damaged_members(&folders)?;
+            warn_of_other_name(context, &arguments.machine, &config.name);
             let config = adjust(&folders, &arguments.machine, config).await?;
             if let Some(outcome) = resume(context, &folders, &config, &contacts).await? {
                 return Ok(outcome);
@@ -139,13 +141,14 @@ pub async fn run(context: &CommandContext, arguments: &JoinArguments) -> Command
     arguments.machine.adjust(&mut config);
     ports::check_machine(&config)?;
     let has_token = token.is_some();
+    let name = arguments.machine.node_name.as_deref();
     let joined = tokio::select! {
-        joined = ask(&folders, &config, token, contacts.clone()) => Ok(joined?),
+        joined = ask(&folders, &config, name, token, contacts.clone()) => Ok(joined?),
         late = input.late(), if !has_token => Err(late?),
     };
     let (joined, member) = match joined {
         Ok(joined) => joined,
-        Err(late) => ask(&folders, &config, Some(late), contacts).await?,
+        Err(late) => ask(&folders, &config, name, Some(late), contacts).await?,
     };
     if remains == Some(NodeRemains::NoData)
         && !was_removed
@@ -153,6 +156,7 @@ pub async fn run(context: &CommandContext, arguments: &JoinArguments) -> Command
     {
         note(format!("the rest of the old data is in {}", former.display()));
     }
+    warn_of_other_name(context, &arguments.machine, &joined.name);
     warn_of_other_site(context, &arguments.machine, &joined);
     let removed = RemovedNodeConfig::of(&folders, &cluster_of(joined.genesis.as_bytes())?);
     if let Some(kept) = removed.load()? {
@@ -207,6 +211,15 @@ fn continued(mut kept: NodeConfig, joined: NodeConfig, machine: &MachineArgument
     kept
 }
 
+/// Warns if the node has another name than the flag asks for.
+fn warn_of_other_name(context: &CommandContext, machine: &MachineArguments, name: &str) {
+    if machine.node_name.as_ref().is_some_and(|asked| asked != name) {
+        context.out.warn(&format!(
+            "--node-name has no effect: the join token or an earlier join names this machine {name:?}"
+        ));
+    }
+}
+
 /// Warns if the cluster has given the node another zone or rack than the flags do.
 fn warn_of_other_site(context: &CommandContext, machine: &MachineArguments, joined: &JoinedNode) {
     for (flag, given, decided) in [
@@ -234,14 +247,15 @@ fn machine_key(folders: &MachineFolders) -> Result<NodeKey, CliError> {
 async fn ask(
     folders: &MachineFolders,
     config: &NodeConfig,
+    name: Option<&str>,
     token: Option<JoinToken>,
     mut contacts: Vec<SocketAddr>,
 ) -> Result<(JoinedNode, Option<SocketAddr>), CliError> {
     // A machine whose data is lost knows its cluster.
     contacts.extend(config.seeds.iter());
-    for name in config.seeds.names() {
+    for host in config.seeds.names() {
         // A name that is gone is no reason not to try the others.
-        contacts.extend(self::contacts(&[name.to_string()]).await.unwrap_or_default());
+        contacts.extend(self::contacts(&[host.to_string()]).await.unwrap_or_default());
     }
     let key = machine_key(folders)?;
     let id = key.id();
@@ -268,7 +282,7 @@ async fn ask(
         }
         reported = Some(event);
     };
-    let joined = join_cluster(&machine, progress)
+    let joined = join_cluster_as(&machine, name, progress)
         .await
         .map_err(|error| refused(&error))?;
     if let Some(member) = reached {

@@ -45,7 +45,7 @@ const TOPOLOGY_DEFAULT: &str = "cluster-3m-nw";
 pub const SHAPES: &str = "--topology solo (from 1 node on), pair (2), quorum-3m (3), cluster-3m-nw (4), mesh-all-peers (3), \
                       phalanx (5); --nodes N";
 /// The hint for an unknown API.
-const FACES: &str = "use --api pure-raft, etcd, kubernetes, nomad, systemd or bare-metal-supervisor";
+const FACES: &str = "use --api jobs, kubernetes, etcd, pure-raft, systemd or bare-metal-supervisor";
 /// Time limit for the cluster to accept the first write.
 const READY_LIMIT: Duration = Duration::from_secs(60);
 /// Interval at which a foreground `up` refreshes the status.
@@ -60,7 +60,7 @@ Examples:
   revoada up --topology quorum-3m --nodes 3
   revoada up --declaration cluster.yaml --dir /tmp/lab
   revoada up --api kubernetes           Kubernetes; needs its binaries in PATH
-  revoada up --api nomad                runs jobs, Compose files and Pods
+  revoada up --api jobs                 runs Compose files, Nomad jobs and Pods
 
 Running `up` again in the same folder resumes the cluster with all of its data,
 and starts the nodes that are not running. With a different --nodes, --topology
@@ -78,7 +78,7 @@ pub struct UpArguments {
     /// Topology: solo, pair, quorum-3m, cluster-3m-nw, mesh-all-peers or phalanx [default: cluster-3m-nw]
     #[arg(long, value_name = "NAME", conflicts_with = "declaration")]
     pub topology: Option<String>,
-    /// API to serve besides revoada's own: etcd, kubernetes or nomad; systemd and bare-metal-supervisor manage the units or
+    /// API to serve besides revoada's own: jobs (also called nomad), kubernetes or etcd; systemd and bare-metal-supervisor manage the units or
     /// Pods of this machine instead [default: pure-raft, no other API]
     #[arg(long, alias = "face", value_name = "KIND", conflicts_with = "declaration")]
     pub api: Option<String>,
@@ -261,6 +261,8 @@ pub fn set_api(draft: &mut DraftDeclaration, name: &str) -> Result<(), CliError>
 
 /// Returns the API called `name`, with its defaults.
 pub fn face_named(name: &str) -> Result<FabricFace, CliError> {
+    // Declarations keep the name `nomad`, which released versions read.
+    let name = if name == "jobs" { FaceKind::Nomad.name() } else { name };
     let face = match FaceKind::ALL.iter().find(|kind| kind.name() == name) {
         Some(FaceKind::PureRaft) => FabricFace::prescribed_native(),
         Some(FaceKind::Etcd) => FabricFace::etcd(),

@@ -21,7 +21,7 @@ use crate::local::machine::MachineFolders;
 use crate::local::process::LocalNodeProcess;
 use crate::local::record::LocalClusterRecord;
 use crate::logins::read_token;
-use crate::output::note;
+use crate::output::{OutputDevice, note};
 
 /// Time limit for the agents of nodes that run to register.
 const READY_LIMIT: Duration = Duration::from_secs(30);
@@ -75,6 +75,15 @@ impl NomadEnvironment {
         let address = jobs.shared_address().or(jobs.listen);
         let address = address.unwrap_or(JobsConfig::USUAL_ADDRESS);
         Self::new(address, &folders.token(), folders.data())
+    }
+
+    /// Returns what a command prints although nobody has asked for the variables. Scripts read them from a pipe; a terminal
+    /// would show the token to bystanders.
+    pub fn unasked(&self, device: OutputDevice) -> String {
+        match device.columns {
+            Some(_) => "for Nomad's tools, run: eval \"$(revoada job env)\"\n".to_owned(),
+            None => self.exports(),
+        }
     }
 
     /// Returns the commands that set them in a shell.
@@ -183,6 +192,17 @@ async fn warn_of_refused_token(context: &CommandContext) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_terminal_gets_no_token_unasked() {
+        let environment = NomadEnvironment {
+            nomad_addr: "http://127.0.0.1:4646".to_owned(),
+            nomad_token: Some("hunter2".to_owned()),
+            nomad_cacert: None,
+        };
+        assert!(environment.unasked(OutputDevice::PLAIN).contains("NOMAD_TOKEN=hunter2"));
+        assert!(!environment.unasked(OutputDevice::terminal(80)).contains("hunter2"));
+    }
 
     #[test]
     fn an_address_beyond_loopback_has_tls_and_a_quoted_ca() {
