@@ -48,7 +48,7 @@ pub enum TransitionKind {
     Promote,
     /// A voter becomes a worker or an observer.
     Demote,
-    /// A change between roles that do not vote; to the same role, the drain of such a node.
+    /// A change between roles that do not vote; to the same role, a drain that leaves the node its role.
     Reassign,
     /// A node is excluded from role changes, and removed from the voters.
     Quarantine,

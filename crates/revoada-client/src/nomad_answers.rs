@@ -391,6 +391,8 @@ pub struct Allocation {
     pub node_name: String,
     /// `run` or `stop`.
     pub desired_status: String,
+    /// The reason of a stop, or why it stays on a draining node.
+    pub desired_description: String,
     /// `pending`, `running`, `complete`, `failed`, `lost` or `unknown`.
     pub client_status: String,
     /// The id of its replacement; empty for none.

@@ -666,7 +666,11 @@ impl<R: Runtime> RoleDriver<R> {
                 self.note(requester).await.map_err(GrantError::Step)?;
             }
             if request.kind == OperatorRequestKind::Drain {
-                steps.extend(observed.roles.get(&node).and_then(recorded_drain).map(PlanStep::Commit));
+                let recorded = observed
+                    .roles
+                    .get(&node)
+                    .and_then(|record| recorded_drain(record, &steps));
+                steps.extend(recorded.map(PlanStep::Commit));
             }
         }
         let mut head = observed.chain_head;

@@ -39,6 +39,12 @@ pub(crate) fn summary(view: &ReadView) -> NomadAnswer {
     view.json(&render::summary(named_job(view)?.0))
 }
 
+/// Answers with the next step that spreads a job's replicas. The client makes a move by stopping the allocation.
+pub(crate) fn rebalance_step(view: &ReadView) -> NomadAnswer {
+    named_job(view)?;
+    view.json(&serde_json::json!(view.state.rebalance_step(&view.key())))
+}
+
 pub(crate) fn versions(view: &ReadView) -> NomadAnswer {
     let (job, _) = named_job(view).map_err(|_| NomadRefusal::not_found("job versions not found"))?;
     let versions: Vec<_> = view.state.versions_of(&job.key).rev().collect();

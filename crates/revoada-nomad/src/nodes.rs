@@ -142,6 +142,14 @@ pub(crate) fn pool_jobs(view: &ReadView) -> NomadAnswer {
     })
 }
 
+/// Answers with the ids of the nodes that Nomad's API has drained or made ineligible, by name.
+pub(crate) fn drained(view: &ReadView) -> NomadAnswer {
+    let is_drained = |node: &&Arc<WorkNode>| node.ineligible && !node.cordoned && !node.purged;
+    let drained = view.state.all::<WorkNode>().filter(is_drained);
+    let ids = drained.map(|node| (node.name.clone(), node.id.to_string().into()));
+    view.json(&Value::Object(ids.collect()))
+}
+
 fn drain_command(node: WorkId, fields: &mut RequestFields) -> Result<WorkCommand, NomadRefusal> {
     let drain = match fields.object("DrainSpec")? {
         Some(mut spec) => Some(NodeDrain {

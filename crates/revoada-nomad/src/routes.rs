@@ -211,6 +211,7 @@ fn read_route<'a>(path: &[&'a str]) -> Option<(ReadRoute, &'a str)> {
         ["job", id, "deployment"] => (id, Job(JOBS), &[Deployments], jobs::last_deployment),
         ["job", id, "services"] => (id, Job(JOBS), &[Allocations], jobs::services),
         ["job", id, "scale"] => (id, Job(JOB_SCALE), &[Jobs, Allocations], jobs::scale_status),
+        ["revoada", "rebalance", id] => (id, Job(JOBS), &[Allocations], jobs::rebalance_step),
         ["evaluations"] => ("", ReadSubject::Jobs, &[Evaluations], allocations::evaluations),
         ["evaluation", id] => (id, Evaluation, &[Evaluations], allocations::evaluation),
         ["evaluation", id, "allocations"] => (id, Evaluation, &[Allocations], allocations::of_evaluation),
@@ -223,6 +224,8 @@ fn read_route<'a>(path: &[&'a str]) -> Option<(ReadRoute, &'a str)> {
         ["services"] => ("", ReadSubject::Jobs, &[Allocations], allocations::service_names),
         ["service", name] => (name, ReadSubject::Jobs, &[Allocations], allocations::service),
         ["nodes"] => ("", Cluster(NODES), &[Nodes], nodes::list),
+        // Part of the cluster's status, which every user may read.
+        ["revoada", "drained-nodes"] => ("", Visible, &[Nodes], nodes::drained),
         ["node", "pools"] => ("", Cluster(NODES), &[Nodes], nodes::pools),
         ["node", "pool", name] => (name, Cluster(NODES), &[Nodes], nodes::pool),
         ["node", "pool", name, "nodes"] => (name, Cluster(NODES), &[Nodes], nodes::pool_nodes),

@@ -301,7 +301,7 @@ pub enum RoleRequest {
     Promote,
     /// Make the node a worker.
     Demote,
-    /// Remove the node from the voters and keep it out.
+    /// Move work off the node, and keep it out of the voters if another node can take its vote.
     Drain,
     /// Only ask if a drain would be granted now, for callers that prepare one.
     MayDrain,

@@ -27,7 +27,8 @@ pub enum OperatorRequestKind {
     Promote,
     /// Make it a non-voter; another node replaces it.
     Demote,
-    /// Make it neither a voter nor a standby until it is restored: its server needs maintenance.
+    /// Make it neither a voter nor a standby until it is restored: its server needs maintenance. A voter keeps its vote for
+    /// as long as no other node can take it.
     Drain,
     /// Keep it from becoming a voter until it is restored.
     Quarantine,
@@ -197,7 +198,7 @@ pub fn admissible(
     let first = match request.kind {
         OperatorRequestKind::Promote => promote(&draft, record)?,
         OperatorRequestKind::Demote => demote(&draft, record)?,
-        OperatorRequestKind::Drain => drain(&draft, record)?,
+        OperatorRequestKind::Drain => drain(record)?,
         OperatorRequestKind::Quarantine => quarantine(&draft, record)?,
         OperatorRequestKind::Restore => return restore(record),
         OperatorRequestKind::Remove => remove(&draft, record)?,
@@ -225,11 +226,11 @@ pub fn admission(
     }
 }
 
-/// Returns the block that records the drain of a node that does not vote; that of a voter is its demotion. It changes
-/// nothing, and versions below feature level 4 refuse it. Rejected: a kind of its own, which released clients and
-/// verifiers could not read.
-pub fn recorded_drain(record: &NodeRecord) -> Option<Transition> {
-    (!record.is_voter()).then(|| Transition {
+/// Returns the block that records a drain, unless the `steps` that grant it demote the node. The block changes nothing, and
+/// versions below feature level 4 refuse it. Rejected: a kind of its own, which released clients and verifiers could not read.
+pub fn recorded_drain(record: &NodeRecord, steps: &[PlanStep]) -> Option<Transition> {
+    let changes_role = |step: &PlanStep| matches!(step, PlanStep::Commit(transition) if transition.node == record.id);
+    (!steps.iter().any(changes_role)).then(|| Transition {
         reason: record.as_requested("an operator drained it"),
         ..standing(record, TransitionKind::Reassign)
     })
@@ -290,14 +291,13 @@ fn demote(draft: &PlanDraft<'_>, record: &NodeRecord) -> Result<PlanStep, Operat
     }))
 }
 
-fn drain(draft: &PlanDraft<'_>, record: &NodeRecord) -> Result<PlanStep, OperatorRequestRefused> {
+fn drain(record: &NodeRecord) -> Result<PlanStep, OperatorRequestRefused> {
     if record.drained {
         return Err(OperatorRequestRefused::AlreadySo {
             name: record.name.clone(),
             what: "draining",
         });
     }
-    refuse_irreplaceable(draft, record, draft.roles.staying())?;
     Ok(PlanStep::Note(RoleNote::Drain {
         node: record.id,
         on: true,

@@ -192,6 +192,12 @@ fn is_half_done(draft: &PlanDraft<'_>, record: &NodeRecord) -> bool {
     record.moving == Some(PendingRoleChange::Promoting) && !draft.observed.voters.contains(&record.id)
 }
 
+/// Returns true if a drain is the only reason for a voter to leave. If no node can replace it, the topology is as complete
+/// as before.
+fn is_only_drained(draft: &PlanDraft<'_>, record: &NodeRecord) -> bool {
+    record.drained && record.quarantined.is_none() && !record.leaving && !draft.is_lost(&record.id)
+}
+
 fn wants_out(record: &NodeRecord) -> bool {
     matches!(record.wish, Some(Role::Worker | Role::Observer))
 }
@@ -314,7 +320,9 @@ impl<'a> VoterChoice<'a> {
         }
         let missing = places > self.fill.len() + self.prepare.len();
         let mut early = if missing { self.candidates() } else { Vec::new() };
-        early.extend(self.stay.iter().filter(|record| !record.is_fit() || wants_out(record)));
+        let has_candidates = !self.candidates().is_empty();
+        let leaving = self.stay.iter().filter(|record| !record.is_fit() || wants_out(record));
+        early.extend(leaving.filter(|record| has_candidates || !is_only_drained(draft, record)));
         self.why.extend(early.iter().map(|record| waits(record)));
     }
 
@@ -530,7 +538,8 @@ impl<'a> VoterChoice<'a> {
             }
         }
         let hope = if self.prepare.is_empty() { "" } else { " yet" };
-        self.why.extend(kept.iter().map(|record| {
+        let is_obstacle = |record: &&&NodeRecord| !self.prepare.is_empty() || !is_only_drained(draft, record);
+        self.why.extend(kept.iter().filter(is_obstacle).map(|record| {
             let unfit = unfit_reason(draft, record);
             format!("{} keeps its vote ({unfit}): no node can replace it{hope}", record.name)
         }));

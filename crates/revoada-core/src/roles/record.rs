@@ -68,7 +68,7 @@ pub struct NodeRecord {
     pub lost_since_ms: Option<u64>,
     /// Its quarantine.
     pub quarantined: Option<Quarantine>,
-    /// An operator drained it: it is not to vote until it is restored.
+    /// An operator drained it: until it is restored, it votes only if no other node can.
     pub drained: bool,
     /// An operator removes it: it is evicted as soon as it no longer replicates.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

@@ -25,6 +25,9 @@ impl<R: Runtime> NodeRaftGroup<R> {
         if role_request == RoleRequest::Promote && self.consensus.view().voters.contains(&node) {
             return Err(GroupChangeError::NoLearner);
         }
+        if role_request == RoleRequest::Drain {
+            self.refuse_irreplaceable(node).await?;
+        }
         let granted = self.admin.role_wish(&node.to_string(), role_request, false).await;
         let granted = granted.map_err(refused)?;
         if role_request == RoleRequest::Drain && granted.already.is_some() {
@@ -39,6 +42,18 @@ impl<R: Runtime> NodeRaftGroup<R> {
             _ => {}
         }
         Ok(GroupChanged { id, members })
+    }
+
+    /// Refuses to remove a voter that a drain would leave its vote: the client would believe that it is gone.
+    async fn refuse_irreplaceable(&self, node: NodeId) -> Result<(), GroupChangeError> {
+        let status = self.admin.status().await.map_err(refused)?;
+        match status.nodes.iter().find(|seen| seen.id == node) {
+            Some(seen) if status.is_irreplaceable_voter(seen) => Err(GroupChangeError::Refused(format!(
+                "no live worker can replace {}: start, restore or add one first",
+                seen.name
+            ))),
+            _ => Ok(()),
+        }
     }
 
     /// Returns the node with this member id, whether or not it replicates.

@@ -9,8 +9,8 @@ use revoada_core::policy::PlanStep;
 use revoada_core::roles::{MemberLiveness, NodeState};
 use revoada_mesh::membership::NodeFacts;
 use revoada_mesh::runtime::{Instant as _, InstantOf, Runtime, elapsed};
-use revoada_store::Unavailable;
 use revoada_store::admin::{AdminError, NodeStatus, QuorumState, RoleRequest};
+use revoada_store::{ClusterAdmin, Unavailable};
 use serde::{Deserialize, Serialize};
 
 use super::{NodeAdmin, StatusReadings};
@@ -52,6 +52,9 @@ impl<R: Runtime> NodeAdmin<R> {
                 (raft.voters.contains(node), state, raft.changing)
             }
         };
+        if role_request == RoleRequest::Drain && state == Some(NodeState::Draining) && self.keeps_vote(node).await {
+            return true;
+        }
         let settled = !is_changing && !matches!(state, None | Some(NodeState::Promoting | NodeState::Demoting));
         settled
             && match role_request {
@@ -62,6 +65,15 @@ impl<R: Runtime> NodeAdmin<R> {
                 RoleRequest::Restore => !matches!(state, Some(NodeState::Quarantined | NodeState::Draining)),
                 RoleRequest::Remove => state == Some(NodeState::Evicted),
             }
+    }
+
+    /// Returns true if a node votes, and no other one could take its vote.
+    async fn keeps_vote(&self, node: &NodeId) -> bool {
+        let Ok(status) = ClusterAdmin::status(self).await else {
+            return false;
+        };
+        let seen = status.nodes.iter().find(|seen| seen.id == *node);
+        seen.is_some_and(|seen| status.is_irreplaceable_voter(seen))
     }
 
     /// Returns true if a node still runs control-plane components. A demoted node keeps them until its successors are

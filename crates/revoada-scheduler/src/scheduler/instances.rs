@@ -65,8 +65,22 @@ pub(super) struct GroupPlacer {
     pub ranking: NodeRanking,
     /// The group's data on nodes.
     pub data: GroupData,
-    volumes: GroupVolumes,
-    ties: HostPathTies,
+    pub volumes: GroupVolumes,
+    pub ties: HostPathTies,
+}
+
+impl GroupPlacer {
+    /// Reads the inputs for a group, which the version has to have.
+    pub fn new(state: &mut WorkState, version: &Arc<JobVersion>, group: &str) -> Self {
+        let position = version.job.task_groups.iter().position(|one| one.name == group);
+        let ranking = NodeRanking::new(state, version.clone(), position.unwrap_or(0));
+        Self {
+            data: GroupData::new(state, &version.job, ranking.group()),
+            volumes: GroupVolumes::new(state, &version.job, ranking.group()),
+            ties: HostPathTies::new(&version.job, ranking.group()),
+            ranking,
+        }
+    }
 }
 
 /// A group during a pass.
@@ -75,7 +89,7 @@ pub(super) struct GroupPass<'a> {
     pub updates: GroupUpdates,
     /// No instance ever has two allocations at once, because the group is exclusive or has data.
     pub is_alone: bool,
-    placer: Option<GroupPlacer>,
+    pub placer: Option<GroupPlacer>,
     /// No node takes an allocation that has no conditions of its own.
     fits_nowhere: bool,
     /// The answers of [`needs_new_allocations`], by old version.
@@ -199,19 +213,8 @@ impl JobPass<'_> {
             pass.fits_nowhere = false;
         }
         let name = &pass.group.name;
-        pass.placer.get_or_insert_with(|| {
-            let position = version.job.task_groups.iter().position(|group| group.name == *name);
-            let ranking = NodeRanking::new(self.state, version.clone(), position.unwrap_or(0));
-            let data = GroupData::new(self.state, &version.job, ranking.group());
-            let volumes = GroupVolumes::new(self.state, &version.job, ranking.group());
-            let ties = HostPathTies::new(&version.job, ranking.group());
-            GroupPlacer {
-                ranking,
-                data,
-                volumes,
-                ties,
-            }
-        })
+        pass.placer
+            .get_or_insert_with(|| GroupPlacer::new(self.state, version, name))
     }
 
     /// Returns true if the tasks of an allocation differ from those of the newest version.

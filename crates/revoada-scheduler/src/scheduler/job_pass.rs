@@ -44,6 +44,8 @@ pub(super) struct JobPass<'a> {
     pub followups: BTreeSet<WorkId>,
     /// The next healthy allocation may allow another step.
     pub awaits_health: bool,
+    /// An allocation stays on a draining node until another node can take it.
+    pub awaits_node: bool,
     /// Work was left for the next commit.
     pub is_cut_short: bool,
     pub next_ns: Option<u64>,
@@ -76,6 +78,7 @@ impl WorkState {
             new_followups: BTreeMap::new(),
             followups: BTreeSet::new(),
             awaits_health: false,
+            awaits_node: false,
             is_cut_short: false,
             next_ns: None,
         };
@@ -158,7 +161,9 @@ impl JobPass<'_> {
         self.collect_garbage(&allocations);
         let (memory, key) = (&mut self.state.memory, &self.key);
         memory.set_timer(key, self.next_ns);
-        if self.queued.is_empty() {
+        if self.awaits_node {
+            memory.blocked.insert(key.clone(), Some(ResourceAmount::default()));
+        } else if self.queued.is_empty() {
             memory.blocked.remove(key);
         } else {
             memory.blocked.insert(key.clone(), self.wanted);

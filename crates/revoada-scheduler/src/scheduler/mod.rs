@@ -20,6 +20,7 @@ mod memory;
 mod nodes;
 mod ports;
 mod ranking;
+mod relocation;
 mod replicas;
 mod reports;
 mod reschedule;
@@ -42,6 +43,7 @@ use std::time::Duration;
 
 use evaluations::EvaluationCause;
 pub(crate) use memory::SchedulerMemory;
+pub use relocation::{CANNOT_MOVE, RebalanceStep};
 pub use updates::needs_new_allocations;
 
 use crate::{

@@ -8,10 +8,12 @@ use std::sync::Arc;
 
 use super::instances::{GroupInstance, GroupPass, MIGRATED, PlacementOrder, PlacementResult, UPDATED};
 use super::job_pass::JobPass;
+use super::relocation::{CANNOT_MOVE, MoveObstacle};
 use super::reschedule::{delay_ns, has_attempt_left};
 use super::updates::{may_end, needs_new_allocations};
 use crate::{
-    Allocation, ClientStatus, DeploymentStatus, JobDeployment, JobEvaluation, JobType, JobVersion, TaskGroup, limits,
+    Allocation, ClientStatus, DeploymentStatus, JobDeployment, JobEvaluation, JobType, JobVersion, TaskGroup, WorkNode,
+    limits,
 };
 
 /// The shortest life of a replacement after which its stop by its node does not count as a failure.
@@ -296,15 +298,10 @@ impl JobPass<'_> {
 
     /// Moves the allocations of a service off draining nodes, `migrate.max_parallel` at a time. A batch may finish.
     fn migrate(&mut self, replicas: &mut GroupReplicas<'_>) {
-        if self.version.job.kind != JobType::Service || self.state.memory.draining.is_empty() {
+        if self.version.job.kind != JobType::Service {
             return;
         }
-        let allocations = replicas
-            .instances
-            .values()
-            .flat_map(|one| one.main.iter().chain(&one.canary));
-        let leaving = allocations.filter(|one| one.is_live() && self.state.is_draining(one.node));
-        let leaving: Vec<Arc<Allocation>> = leaving.cloned().collect();
+        let leaving = self.movable(replicas);
         if leaving.is_empty() {
             return;
         }
@@ -329,15 +326,46 @@ impl JobPass<'_> {
         }
     }
 
+    /// Returns the allocations on draining nodes that can go elsewhere. The others run until the deadline, and say why.
+    fn movable(&mut self, replicas: &mut GroupReplicas<'_>) -> Vec<Arc<Allocation>> {
+        let mut movable = Vec::new();
+        let all = replicas.instances.values_mut();
+        for allocation in all.flat_map(|one| one.main.iter_mut().chain(&mut one.canary)) {
+            let is_leaving = allocation.is_live() && self.state.is_draining(allocation.node);
+            let obstacle = is_leaving
+                .then(|| self.obstacle(&mut replicas.pass, allocation))
+                .flatten();
+            self.awaits_node |= obstacle.is_some();
+            let description = obstacle.as_ref().map(MoveObstacle::description).unwrap_or_default();
+            let is_described = allocation.desired_description.starts_with(CANNOT_MOVE);
+            if (obstacle.is_some() || is_described) && allocation.desired_description != description && self.may_write()
+            {
+                let describe = |allocation: &mut Allocation| allocation.desired_description = description;
+                *allocation = self.state.change_allocation(allocation, describe);
+            }
+            if is_leaving && obstacle.is_none() {
+                movable.push(allocation.clone());
+            }
+        }
+        movable
+    }
+
+    /// Returns the reason why an allocation stays on its draining node. As in Nomad, a drain by Nomad's API also stops work
+    /// that only lacks a node.
+    fn obstacle(&mut self, pass: &mut GroupPass<'_>, allocation: &Allocation) -> Option<MoveObstacle> {
+        self.placer(pass, &self.version.clone());
+        let placer = pass.placer.as_mut()?;
+        let obstacle = placer.destination(self.state, allocation, &self.promised).err()?;
+        let is_cordoned = self.state.get::<WorkNode>(&allocation.node)?.cordoned;
+        (is_cordoned || obstacle != MoveObstacle::NoNode).then_some(obstacle)
+    }
+
     /// Returns true if an instance was moved and is not healthy again. One that is on a draining node again has to move on.
     fn is_moving(&self, instance: &GroupInstance) -> bool {
         let Some(main) = &instance.main else {
             return instance.previous.as_ref().is_some_and(|previous| previous.migrate);
         };
-        let previous = main.previous.and_then(|id| self.state.get::<Allocation>(&id));
-        previous.is_some_and(|previous| previous.migrate)
-            && main.verdict() != Some(true)
-            && !self.state.is_draining(main.node)
+        self.state.has_moved(main) && main.verdict() != Some(true) && !self.state.is_draining(main.node)
     }
 
     /// Replaces outdated allocations, so that at most `update.max_parallel` instances are not healthy.

@@ -1,8 +1,9 @@
 //! Drains and removals, which wait until no subsystem needs the node any more.
 
+use revoada_core::roles::{MemberLiveness, NodeState};
 use serde::{Deserialize, Serialize};
 
-use super::{GrantedRoleRequest, RoleRequest};
+use super::{ClusterStatus, GrantedRoleRequest, NodeStatus, RoleRequest};
 
 /// A request that takes a node out of service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,4 +48,23 @@ pub enum DepartureProgress {
     Granted(GrantedRoleRequest),
     /// The node keeps its role for now. Repeat the request until it is granted.
     Blocked(Vec<DepartureBlocker>),
+}
+
+impl ClusterStatus {
+    /// Returns true if `node` votes, and no other node could take its vote.
+    pub fn is_irreplaceable_voter(&self, node: &NodeStatus) -> bool {
+        let is_in_service = |other: &NodeStatus| {
+            matches!(
+                other.state,
+                NodeState::Active | NodeState::Promoting | NodeState::Demoting
+            )
+        };
+        let could_vote = |other: &NodeStatus| !other.voter && other.membership != MemberLiveness::Dead;
+        node.voter && !self.nodes.iter().any(|other| is_in_service(other) && could_vote(other))
+    }
+
+    /// Returns true if the cluster would have no majority without `node`.
+    pub fn depends_on(&self, node: &NodeStatus) -> bool {
+        node.voter && node.membership != MemberLiveness::Dead && self.cluster.redundancy.survives == 0
+    }
 }

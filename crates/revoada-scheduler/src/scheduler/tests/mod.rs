@@ -6,6 +6,7 @@ mod host_paths;
 mod operators;
 mod pinned;
 mod properties;
+mod relocation;
 mod speed;
 mod transcripts;
 mod transfers;

@@ -156,6 +156,8 @@ fn allocation_line(one: &Allocation) -> String {
     );
     if why.is_empty() {
         line
+    } else if why.starts_with(CANNOT_MOVE) {
+        format!("{line}, {why}")
     } else {
         format!("{line}, stop: {why}")
     }

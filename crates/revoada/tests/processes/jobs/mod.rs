@@ -2,6 +2,7 @@
 
 mod containers;
 mod daily;
+mod drains;
 mod exclusive;
 mod mistakes;
 mod nomad;

@@ -170,4 +170,12 @@ async fn a_volume_is_imported_exported_and_moved_although_the_leader_and_a_targe
     serves(&rig, second, 4).await;
     rig.cluster.nodes[first].start();
     has_only_copy(&rig, second).await;
+
+    rig.all_are_ready().await;
+    let source = rig.cluster.nodes[second].name();
+    let drained = rig.revoada(first, &["drain", source, "--move-volumes"]);
+    assert!(drained.contains("moved \"shop_stock\" to"), "{drained}");
+    let target = rig.node_of(&rig.runs(first, "shop", 1).await[0]);
+    assert_ne!(target, second);
+    serves(&rig, target, 5).await;
 }

@@ -213,9 +213,8 @@ Examples:
     /// Makes a voter a worker
     #[command(after_help = commands::role_request::help("revoada demote node-1 --wait"))]
     Demote(commands::role_request::OfNode),
-    /// Moves workloads off a node, and keeps it from being a voter
-    #[command(after_help = commands::role_request::drain_help())]
-    Drain(commands::role_request::DrainArguments),
+    /// Moves the work off a node, before its machine is rebooted
+    Drain(commands::drain::DrainArguments),
     /// Quarantines a node: it gets no new Pods, and does not vote
     #[command(after_help = commands::role_request::help("revoada quarantine node-1 --wait"))]
     Quarantine(commands::role_request::OfNode),

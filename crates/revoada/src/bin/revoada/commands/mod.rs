@@ -20,6 +20,7 @@ pub mod declare;
 pub mod delete;
 mod departure;
 pub mod down;
+pub mod drain;
 pub mod drill;
 pub mod etcd;
 pub mod events;
@@ -130,7 +131,7 @@ pub async fn run(context: &CommandContext, command: CliCommand) -> CommandOutcom
         CliCommand::Certs(arguments) => Box::pin(async move { certs::run(context, &arguments).await }),
         CliCommand::Promote(of) => Box::pin(async move { role_request::run(context, RoleRequest::Promote, &of).await }),
         CliCommand::Demote(of) => Box::pin(async move { role_request::run(context, RoleRequest::Demote, &of).await }),
-        CliCommand::Drain(arguments) => Box::pin(async move { role_request::drain(context, &arguments).await }),
+        CliCommand::Drain(arguments) => Box::pin(async move { drain::run(context, &arguments).await }),
         CliCommand::Quarantine(of) => {
             Box::pin(async move { role_request::run(context, RoleRequest::Quarantine, &of).await })
         }

@@ -1,4 +1,4 @@
-//! `promote`, `demote`, `drain`, `quarantine`, `restore`: an operator's requests to change the role of a node.
+//! `promote`, `demote`, `quarantine`, `restore` and `remove`: an operator's requests to change the role of a node.
 
 use std::path::Path;
 use std::pin::pin;
@@ -12,7 +12,7 @@ use revoada_store::admin::departure::{Departure, DepartureProgress};
 use revoada_store::admin::{ClusterStatus, GrantedRoleRequest, RoleRequest};
 
 use super::departure::{self, OUTAGE_MAX};
-use super::job::drain::{note_allocations, wait_until_empty};
+use super::job::drain::end_nomad_drain;
 use super::volume::left_behind;
 use crate::confirm::can_ask;
 use crate::connect::{CommandContext, RespondingNode};
@@ -73,15 +73,6 @@ refused (exit code 6)."
     )
 }
 
-/// Returns the help below the options of `drain`.
-pub fn drain_help() -> String {
-    help("revoada drain node-1 --wait       before its server is rebooted")
-        + "
-
-Pods are evicted first. Allocations of jobs move afterwards, and are stopped if
-they are still there after an hour; --wait waits for them too."
-}
-
 /// Time limit for the removal of a node whose successor has to catch up.
 const REMOVED_WITHIN: Duration = Duration::from_secs(30);
 /// Time after which a command prints what it waits for.
@@ -90,36 +81,6 @@ const SILENT_MAX: Duration = Duration::from_secs(3);
 const TOKEN_CHECK_LIMIT: Duration = Duration::from_secs(5);
 /// Interval between two checks of its progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-
-/// Moves workloads off a node, and keeps it from being a voter
-#[derive(Debug, Args)]
-pub struct DrainArguments {
-    #[command(flatten)]
-    of: OfNode,
-    /// Leaves Kubernetes' Pods on the node; jobs move anyway
-    #[arg(long)]
-    keep_pods: bool,
-}
-
-/// Drains a node, after its Pods have left it. The scheduler moves its allocations afterwards.
-pub async fn drain(context: &CommandContext, DrainArguments { of, keep_pods }: &DrainArguments) -> CommandOutcome {
-    let departure = if *keep_pods {
-        Departure::DrainKeepingPods
-    } else {
-        Departure::Drain
-    };
-    let granted = depart(context, &of.node, departure, of.wait).await?;
-    warn_of_volumes(context, &granted.node).await;
-    if of.wait {
-        wait_until_empty(context, &granted.node).await?;
-    } else if !context.out.is_json() {
-        note_allocations(context, &granted.node).await;
-    }
-    context
-        .out
-        .value(&granted, || outcome_text(RoleRequest::Drain, &granted))?;
-    Ok(CommandExit::Done)
-}
 
 /// Drains or removes a node, however long the leader has to wait for that.
 pub async fn depart(
@@ -138,7 +99,7 @@ pub async fn depart(
 }
 
 /// Names the volumes that stay on a node. Returns true if there are any.
-async fn warn_of_volumes(context: &CommandContext, node: &str) -> bool {
+pub async fn warn_of_volumes(context: &CommandContext, node: &str) -> bool {
     match context.find().await {
         Ok(found) => left_behind::warn(&found.client, node).await,
         Err(_) => false,
@@ -159,19 +120,26 @@ async fn allow_pods(context: &CommandContext, node: &str) -> Result<(), CliError
     }
 }
 
-/// Restores a node, and lets Kubernetes schedule Pods to it again.
+/// Restores a node, ends a drain by Nomad's API, and lets Kubernetes schedule Pods to the node again.
 pub async fn restore(context: &CommandContext, of: &OfNode) -> CommandOutcome {
-    let done = run(context, RoleRequest::Restore, of).await;
-    let done = done.map_err(
-        |error| match error.kind() == ErrorKind::NotFound && Path::new(&of.node).is_file() {
-            true => error.hint("`revoada snapshot restore` restores a backup"),
-            false => error,
-        },
-    )?;
+    let granted = request(context, RoleRequest::Restore, of).await;
+    let mut granted =
+        granted.map_err(
+            |error| match error.kind() == ErrorKind::NotFound && Path::new(&of.node).is_file() {
+                true => error.hint("`revoada snapshot restore` restores a backup"),
+                false => error,
+            },
+        )?;
+    if end_nomad_drain(context, &granted.node).await? {
+        granted.already = None;
+    }
+    context
+        .out
+        .value(&granted, || outcome_text(RoleRequest::Restore, &granted))?;
     let opened = allow_pods(context, &of.node).await;
     let by_hand = || format!("`kubectl uncordon {}` allows Pods on the node again", of.node);
     opened.map_err(|error| error.hint(by_hand()))?;
-    Ok(done)
+    Ok(CommandExit::Done)
 }
 
 /// Removes a node, and returns when the cluster no longer has it. Another node replaces it first, if it votes.
@@ -297,12 +265,17 @@ async fn warn_of_consequences(context: &CommandContext, voters_before: u64) {
     }
 }
 
-pub async fn run(context: &CommandContext, request: RoleRequest, of: &OfNode) -> CommandOutcome {
-    let asked = context.call(async |client| client.request_role(&of.node, request, of.wait).await);
+pub async fn run(context: &CommandContext, change: RoleRequest, of: &OfNode) -> CommandOutcome {
+    let granted = request(context, change, of).await?;
+    context.out.value(&granted, || outcome_text(change, &granted))?;
+    Ok(CommandExit::Done)
+}
+
+async fn request(context: &CommandContext, change: RoleRequest, of: &OfNode) -> Result<GrantedRoleRequest, CliError> {
+    let asked = context.call(async |client| client.request_role(&of.node, change, of.wait).await);
     let granted = noting_a_wait(context, of.wait, asked).await?;
     note_topology(&granted);
-    context.out.value(&granted, || outcome_text(request, &granted))?;
-    Ok(CommandExit::Done)
+    Ok(granted)
 }
 
 /// Awaits the answer to a request, and says why it takes long if the request is to `wait`.
@@ -340,7 +313,7 @@ pub fn with_name_hint(error: CliError) -> CliError {
 
 /// Describes the result of a request. The block is the first one of the change, and may concern the node that takes
 /// over. A request without a block so far is recorded in the log.
-fn outcome_text(request: RoleRequest, granted: &GrantedRoleRequest) -> String {
+pub fn outcome_text(request: RoleRequest, granted: &GrantedRoleRequest) -> String {
     if let Some(already) = &granted.already {
         return format!("{already}\n");
     }

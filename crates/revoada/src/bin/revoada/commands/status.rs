@@ -11,13 +11,14 @@ use revoada_store::admin::untrusted::{LocalUntrustedStatus, UntrustedNodeStatus}
 use revoada_store::admin::{ClusterStatus, NodeStatus, QuorumState};
 
 use super::declare::{self, NEXT_AFTER_REFUSAL};
+use super::job::drain::mark_nomad_drains;
 use crate::connect::CommandContext;
 use crate::failure::{CommandExit, CommandOutcome};
 use crate::node_client;
 use crate::output::{OutputDevice, TableCell, TextStyle, TextTable, paint, printable};
 
 pub async fn run(context: &CommandContext) -> CommandOutcome {
-    let status = match context.find().await {
+    let mut status = match context.find().await {
         Ok(found) => found.status,
         Err(error) if error.kind() == ErrorKind::Denied => {
             let local = of_untrusted_node(context).await.ok_or(error)?;
@@ -26,6 +27,7 @@ pub async fn run(context: &CommandContext) -> CommandOutcome {
         }
         Err(error) => return Err(error),
     };
+    mark_nomad_drains(context, &mut status).await;
     let device = context.out.device();
     context
         .out

@@ -19,6 +19,7 @@ pub mod one_off;
 mod placement;
 pub mod port_forward;
 pub mod rollback;
+mod rebalance;
 pub mod runners;
 pub mod secret;
 mod session;
@@ -59,6 +60,7 @@ Examples:
   revoada job scale web 3
   revoada job scale shop api 3          the group api of the job shop
   revoada job restart web
+  revoada job rebalance web
   revoada job release-data db --node node-2
   revoada job env                       for eval, before `nomad job run`
 
@@ -120,6 +122,8 @@ pub enum JobSubcommand {
         #[arg(long, value_name = "ID")]
         alloc: Option<String>,
     },
+    /// Spreads replicas over the nodes again, after a machine has returned
+    Rebalance(rebalance::RebalanceArguments),
     /// Abandons a job's data on a node, so that the job can start elsewhere
     ReleaseData(ReleaseArguments),
     /// Prints NOMAD_ADDR and NOMAD_TOKEN for Nomad's tools
@@ -186,6 +190,7 @@ pub async fn run(context: &CommandContext, mut arguments: JobArguments) -> Comma
         JobSubcommand::Restart { job, group, alloc } => {
             restart(context, &job, group.as_deref(), alloc.as_deref()).await
         }
+        JobSubcommand::Rebalance(arguments) => rebalance::run(context, arguments).await,
         JobSubcommand::ReleaseData(arguments) => release_data(context, &arguments).await,
         JobSubcommand::Env => environment::run(context).await,
     }

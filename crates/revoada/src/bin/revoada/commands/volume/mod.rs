@@ -2,6 +2,7 @@
 
 mod adopt;
 mod delete;
+pub mod evacuate;
 mod export;
 mod import;
 pub mod left_behind;

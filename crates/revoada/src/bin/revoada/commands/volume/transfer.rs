@@ -31,8 +31,20 @@ pub struct MoveArguments {
 
 /// Moves a volume, and then the others without which its services could not start on the new node.
 pub async fn relocate(context: &CommandContext, arguments: &MoveArguments) -> Result<(), CliError> {
-    let MoveArguments { volume, to } = arguments;
     context.name_target()?;
+    move_together(context, &arguments.volume, &arguments.to, |ended| {
+        report(context, ended)
+    })
+    .await
+}
+
+/// Moves a volume and its companions, and calls `ended` with each transfer, which may have failed.
+pub async fn move_together(
+    context: &CommandContext,
+    volume: &NamedVolume,
+    to: &str,
+    mut ended: impl FnMut(&VolumeTransfer) -> Result<(), CliError>,
+) -> Result<(), CliError> {
     let listing = NomadRequest::get(&["revoada", "volumes"]).with("namespace", &volume.namespace);
     let (named, all) = match read(context, &listing).await {
         Err(error) if error.kind() == ErrorKind::Denied => (Vec::new(), Vec::new()),
@@ -42,7 +54,7 @@ pub async fn relocate(context: &CommandContext, arguments: &MoveArguments) -> Re
         ),
     };
     let mut interruption = Interruption::listen_except_hangup()?;
-    move_one(context, volume, to, &mut interruption).await?;
+    ended(&move_one(context, volume, to, &mut interruption).await?)?;
     for companion in companions(named, all) {
         let companion = NamedVolume {
             name: companion.name,
@@ -52,7 +64,8 @@ pub async fn relocate(context: &CommandContext, arguments: &MoveArguments) -> Re
         context
             .out
             .warn(&format!("its services also use {:?}, which moves too", companion.name));
-        move_one(context, &companion, to, &mut interruption).await.map_err(|error| {
+        let moved = move_one(context, &companion, to, &mut interruption).await;
+        moved.and_then(|transfer| ended(&transfer)).map_err(|error| {
             let (name, namespace) = (shell_word(&companion.name), shell_word(&companion.namespace));
             error.hint(format!(
                 "the services wait until their volumes are on one node; run: revoada volume move {name} -n {namespace} --to {}",
@@ -88,11 +101,11 @@ async fn move_one(
     volume: &NamedVolume,
     to: &str,
     interruption: &mut Interruption,
-) -> Result<(), CliError> {
+) -> Result<VolumeTransfer, CliError> {
     let request = NomadRequest::put(&["revoada", "volume", &volume.name, "move"], &Value::Null);
     let begun = call_transfer(context, &volume.request(request.with("to", to))).await?;
     tokio::select! {
-        ended = follow(context, begun, "copying") => report(context, &ended?),
+        ended = follow(context, begun, "copying") => ended,
         () = interruption.received() => {
             let (name, namespace) = (shell_word(&volume.name), shell_word(&volume.namespace));
             Err(CliError::new(ErrorKind::OutcomeUnknown, "interrupted; the cluster goes on with the move")
@@ -147,19 +160,22 @@ pub async fn follow(
     }
 }
 
+/// Returns the failure of a transfer that has ended.
+pub fn require_success(transfer: &VolumeTransfer) -> Result<(), CliError> {
+    if transfer.phase == TransferPhase::Done {
+        return Ok(());
+    }
+    let noun = if transfer.is_import { "import" } else { "move" };
+    let message = format!("the {noun} failed: {}", transfer.failure);
+    let failure = CliError::new(ErrorKind::Unavailable, message).exit(1);
+    Err(failure.hint(printable(&outcome_of_failure(transfer))))
+}
+
 /// Prints the result of a transfer that has ended, or returns its failure.
 pub fn report(context: &CommandContext, transfer: &VolumeTransfer) -> Result<(), CliError> {
     let VolumeTransfer { volume, filled, .. } = transfer;
-    let (noun, done) = if transfer.is_import {
-        ("import", "imported")
-    } else {
-        ("move", "moved")
-    };
-    if transfer.phase != TransferPhase::Done {
-        let message = format!("the {noun} failed: {}", transfer.failure);
-        let failure = CliError::new(ErrorKind::Unavailable, message).exit(1);
-        return Err(failure.hint(printable(&outcome_of_failure(transfer))));
-    }
+    let done = if transfer.is_import { "imported" } else { "moved" };
+    require_success(transfer)?;
     warn_of_left_out(context, filled.left_out);
     let node = &transfer.target.node_name;
     let value = json!({"name": volume.name, "namespace": volume.namespace, "node": node, "files": filled.files,
