@@ -9,7 +9,7 @@ use std::process::Stdio;
 
 use anyhow::{Context, Result, anyhow, ensure};
 
-use super::console::{self, CLONE, ConsoleBlock};
+use super::console::{self, CLONE, ConsoleBlock, PageCommand};
 use super::{DocsReport, is_manual};
 use crate::source::{self, SourceFile};
 use crate::{cargo, released, test};
@@ -57,13 +57,18 @@ pub fn never_run(page: &str, block: &ConsoleBlock, files: &[SourceFile]) -> Opti
 
 /// Returns the commands of each block of `page` that names `test`. An error unless there are `N` such blocks, so that a
 /// test notices a new one.
-pub fn commands_of<const N: usize>(page: &str, test: &str) -> Result<[Vec<String>; N]> {
+pub fn blocks_of<const N: usize>(page: &str, test: &str) -> Result<[Vec<PageCommand>; N]> {
     let text = fs::read_to_string(cargo::root().join(page)).with_context(|| format!("cannot read {page}"))?;
     let blocks = console::blocks(&text).into_iter().flatten();
     let named = blocks.filter(|block| block.test.as_deref() == Some(test));
-    let commands = named.map(|block| block.commands.into_iter().map(|command| command.text).collect());
-    <[Vec<String>; N]>::try_from(commands.collect::<Vec<_>>())
+    <[Vec<PageCommand>; N]>::try_from(named.map(|block| block.commands).collect::<Vec<_>>())
         .map_err(|found| anyhow!("{page} has {} blocks for {test}, which runs {N}", found.len()))
+}
+
+/// As [`blocks_of`], with only the text of each command.
+pub fn commands_of<const N: usize>(page: &str, test: &str) -> Result<[Vec<String>; N]> {
+    let blocks = blocks_of::<N>(page, test)?;
+    Ok(blocks.map(|block| block.into_iter().map(|command| command.text).collect()))
 }
 
 /// Runs the blocks of all pages that need a clone, in this checkout. Cargo builds to `target`; `binary` is the program.

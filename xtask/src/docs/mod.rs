@@ -21,8 +21,9 @@ use serde_json::Value;
 use crate::released::{self, OLD_PROGRAM};
 use crate::source::{self, SourceFile};
 use crate::{cargo, test};
-use console::{ConsoleBlock, PageCommand};
-pub use elsewhere::{check_in_clone, commands_of};
+use console::ConsoleBlock;
+pub use console::PageCommand;
+pub use elsewhere::{blocks_of, check_in_clone, commands_of};
 use session::{CommandEnd, PageSession};
 
 /// The page that holds the reference of the declaration, and the line below which it is generated.

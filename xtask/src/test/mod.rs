@@ -5,13 +5,16 @@
 
 mod failures;
 mod lanes;
+mod machine;
 mod output;
 mod packages;
 mod plan;
 mod released;
 mod report;
+mod scripts;
 mod suites;
 mod tools;
+mod tutorial;
 
 use std::path::{Path, PathBuf};
 use std::time::Instant;
@@ -51,7 +54,7 @@ fn selectable_steps() -> Result<Vec<SelectableStep>> {
         let names = names.iter().map(|name| (*name).to_owned());
         steps.extend(names.map(|name| SelectableStep { name, only_in, needs }));
     };
-    add(&[FORMAT, TIDY, CARGO_DENY, CLIPPY, COMPILING], None, &[]);
+    add(&[FORMAT, TIDY, scripts::STEP, CARGO_DENY, CLIPPY, COMPILING], None, &[]);
     add(&[WITHOUT_TEST_FEATURES], usual, &[]);
     add(&[BUILD_PEERS], None, &[Peers]);
     add(&[UNIT_TESTS, DOCUMENTATION_TESTS, SIMULATION], None, &[]);
@@ -66,7 +69,7 @@ fn selectable_steps() -> Result<Vec<SelectableStep>> {
     add(&[ETCDS_OWN_TESTS], None, &[TestProgram, ReleaseProgram]);
     add(&[PLANTED_BUGS, STORAGE_BENCHMARK, GENERATED_CODE], long, &[]);
     add(&packages::SELF_CONTAINED_STEPS, long, &[]);
-    add(&[packages::LIBRARY], long, &[ReleaseProgram]);
+    add(&[packages::LIBRARY, tutorial::STEP], long, &[ReleaseProgram]);
     add(&[RELEASE_BUILD, MANUAL_IN_CLONE], long, &[ReleaseProgram]);
     add(&[LONG_RUNS, KUBERNETES_OWN_TESTS], long, &[ReleaseProgram]);
     Ok(steps)
@@ -86,6 +89,7 @@ pub fn run(plan: &TestRunPlan) -> Result<bool> {
 
     step(&mut report, FORMAT, || Ok(passed(tidy::formatting(&target)?)))?;
     step(&mut report, TIDY, || Ok(passed(tidy::check()?)))?;
+    scripts::check(&mut report)?;
     dependencies(&mut report, &target)?;
     let mut suites = CargoSuites {
         length,
@@ -178,6 +182,7 @@ fn long_steps(report: &mut TestRunReport, suites: &CargoSuites) -> Result<()> {
     outside_the_workspace(report, &suites.target)?;
     let Some(binary) = &suites.release else { return Ok(()) };
     manual_step(report, MANUAL_IN_CLONE, || docs::check_in_clone(binary, &suites.target))?;
+    tutorial::check(report, binary, &suites.target)?;
     step(report, LONG_RUNS, || Ok(passed(long::run(binary)?)))?;
     step(report, KUBERNETES_OWN_TESTS, || {
         Ok(passed(kubernetes_suite::run(binary, &[])?))

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
-use super::machine::{BareMachine, Wire};
 use crate::docs;
+use crate::test::machine::{BareMachine, Debian, Wire};
 
 /// The goal from a package to a running node.
 const INSTALL_GOAL: Duration = Duration::from_secs(10);
@@ -20,8 +20,8 @@ const LOOSE_PROGRAM: &str = "/srv/revoada";
 /// Runs the whole life of the package, with a summary: an error where something is not as it should be.
 pub fn check(deb: &Path, target: &Path) -> Result<Result<String, String>> {
     let wire = Wire::new()?;
-    let first = BareMachine::boot(&wire, 0, target)?;
-    let second = BareMachine::boot(&wire, 1, target)?;
+    let first = BareMachine::boot(&wire, 0, &Debian::BARE, target)?;
+    let second = BareMachine::boot(&wire, 1, &Debian::BARE, target)?;
     Ok(two_servers(&first, &second, deb).map_err(|error| format!("{error:#}")))
 }
 

@@ -1,3 +1,4 @@
+# shellcheck shell=sh
 # Runs COMMANDS with a podman whose images, volumes and settings are in FOLDER, in the folder PACKAGES. Needs root, and
 # namespaces of its own for mounts, processes and the network:
 #

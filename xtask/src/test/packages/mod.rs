@@ -6,7 +6,6 @@
 mod cluster;
 mod image;
 mod library;
-mod machine;
 mod sources;
 
 use std::path::Path;
@@ -16,7 +15,7 @@ use anyhow::Result;
 
 use super::report::{NotRun, TestRunReport};
 use super::tools::{self, SystemTool};
-use super::{needed_step, step};
+use super::{machine, needed_step, step};
 use crate::package::{self, Architecture, BuiltPackages};
 
 // The names of the steps share a prefix, so that `--only packages` runs them all.
@@ -55,7 +54,7 @@ fn built_packages(report: &mut TestRunReport, target: &Path) -> Result<()> {
         return Ok(());
     };
     if report.wants(DEB) {
-        match machine::reason_not_to_boot() {
+        match machine::reason_not_to_boot(&machine::Debian::BARE) {
             Some(reason) => report.not_run.push(NotRun::new(DEB, reason)),
             None => step(report, DEB, || judged(cluster::check(&built.deb, target)))?,
         }

@@ -1,0 +1,63 @@
+//! The linters and the type checker for the repository's shell scripts and Python programs.
+
+use std::process::Command;
+
+use anyhow::{Context, Result};
+
+use super::report::{NotRun, TestRunReport};
+use super::tools::{self, SystemTool};
+use super::{passed, step};
+use crate::{cargo, source};
+
+pub const STEP: &str = "scripts";
+
+const TOOLS: [SystemTool; 3] = [
+    SystemTool::new("shellcheck", "shellcheck"),
+    SystemTool::new("flake8", "flake8"),
+    SystemTool::new("mypy", "mypy"),
+];
+
+/// Each checker with its options, and the beginning and the end of the paths that it reads.
+const CHECKS: [(&[&str], &str, &str); 3] = [
+    (&["shellcheck"], "xtask/src/test/", ".sh"),
+    (&["flake8", "--max-line-length=120"], "examples/", ".py"),
+    (
+        &["mypy", "--strict", "--ignore-missing-imports", "--cache-dir=/dev/null"],
+        "examples/",
+        ".py",
+    ),
+];
+
+pub fn check(report: &mut TestRunReport) -> Result<()> {
+    if !report.wants(STEP) {
+        return Ok(());
+    }
+    tools::install_missing(&TOOLS);
+    if let Some((checker, ..)) = CHECKS.iter().find(|(checker, ..)| !tools::is_there(checker[0])) {
+        report.not_run.push(NotRun::new(STEP, format!("needs {}", checker[0])));
+        return Ok(());
+    }
+    step(report, STEP, || Ok(passed(are_clean()?)))
+}
+
+fn are_clean() -> Result<bool> {
+    let (files, mut are_clean) = (source::files(&cargo::root())?, true);
+    for (checker, folder, extension) in CHECKS {
+        let paths = files.iter().map(|file| &file.path);
+        let paths: Vec<_> = paths
+            .filter(|path| path.starts_with(folder) && path.ends_with(extension))
+            .collect();
+        if !paths.is_empty() {
+            let mut command = Command::new(checker[0]);
+            let status = command
+                .args(&checker[1..])
+                .args(paths)
+                .current_dir(cargo::root())
+                .status();
+            are_clean &= status
+                .with_context(|| format!("cannot start {}", checker[0]))?
+                .success();
+        }
+    }
+    Ok(are_clean)
+}

@@ -1,0 +1,166 @@
+//! The tutorial, as a reader types it: on three machines with Debian, systemd and podman, and no network beyond their wire.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+use std::time::Instant;
+
+use anyhow::{Context, Result, bail, ensure};
+
+use super::machine::{self, BareMachine, Debian, Wire};
+use super::report::{NotRun, TestRunReport};
+use super::step;
+use super::tools::{self, SystemTool};
+use crate::cargo;
+use crate::docs::{self, PageCommand};
+
+pub const STEP: &str = "the tutorial";
+
+const SERVER: Debian = Debian {
+    name: "debian-podman",
+    packages: "systemd-sysv,dbus,podman,runc,containernetworking-plugins,iptables,restic,curl",
+};
+const PYTHON: Debian = Debian {
+    name: "debian-python",
+    packages: "python3,python3-psycopg2",
+};
+const POSTGRESQL: Debian = Debian {
+    name: "debian-postgresql",
+    packages: "postgresql-15",
+};
+
+/// Time limit for one command, in seconds.
+const COMMAND_LIMIT_S: &str = "600";
+/// The folder in which the reader types.
+const APPLICATION: &str = "/srv/guestbook";
+
+/// Prepares a server. A machine inside namespaces cannot raise the limits that podman sets by default.
+const PREPARATION: &str = r#"
+printf '%s\n' '[containers]' 'default_ulimits=["nofile=1024:1024","nproc=4096:4096"]' 'pids_limit=0' \
+  '[engine]' 'runtime="runc"' >/etc/containers/containers.conf
+/srv/revoada install
+podman import --quiet -c 'ENV PATH=/usr/sbin:/usr/bin' /mnt/shared/debian.tar docker.io/library/debian:bookworm-slim
+podman import --quiet -c 'ENV PATH=/usr/local/bin:/usr/lib/postgresql/15/bin:/usr/sbin:/usr/bin' \
+  -c 'ENV PGDATA=/var/lib/postgresql/data' -c 'VOLUME /var/lib/postgresql/data' -c 'EXPOSE 5432' -c 'STOPSIGNAL SIGINT' \
+  -c 'ENTRYPOINT ["docker-entrypoint.sh"]' -c 'CMD ["postgres"]' /mnt/shared/postgres.tar docker.io/library/postgres:15
+"#;
+
+/// Runs the step with `program`, or reports why it cannot run here. The machines' disks are in `target`.
+pub fn check(report: &mut TestRunReport, program: &Path, target: &Path) -> Result<()> {
+    if !report.wants(STEP) {
+        return Ok(());
+    }
+    tools::install_missing(&[SystemTool::new("debootstrap", "debootstrap")]);
+    if let Some(reason) = machine::reason_not_to_boot(&SERVER) {
+        report.not_run.push(NotRun::new(STEP, reason));
+        return Ok(());
+    }
+    step(report, STEP, || {
+        Ok(on_new_servers(program, target).map_err(|error| format!("{error:#}")))
+    })
+}
+
+fn on_new_servers(program: &Path, target: &Path) -> Result<String> {
+    let wire = Wire::new()?;
+    let boot = |number| BareMachine::boot(&wire, number, &SERVER, target);
+    let mut servers = [boot(0)?, boot(1)?, boot(2)?];
+    pack_images(servers[0].shared())?;
+    for server in &servers {
+        server.receive(program)?;
+        server.does(&["sh", "-ec", PREPARATION], "")?;
+        server.does(&["mkdir", APPLICATION], "")?;
+    }
+    let example = cargo::root().join("examples/guestbook");
+    run(Command::new("cp").arg("-r").arg(example).arg(servers[0].shared()))?;
+    servers[0].does(&["cp", "-rT", "/mnt/shared/guestbook", APPLICATION], "")?;
+    three_servers(&mut servers)
+}
+
+fn pack_images(folder: &Path) -> Result<()> {
+    let script = folder.join("images.sh");
+    fs::write(&script, include_str!("images.sh")).context("cannot write a script")?;
+    let sources = [PYTHON.folder()?, POSTGRESQL.folder()?];
+    run(Command::new("sh").arg(script).args(sources).arg(folder))
+}
+
+fn run(command: &mut Command) -> Result<()> {
+    let status = command.status().with_context(|| format!("cannot start {command:?}"))?;
+    ensure!(status.success(), "{command:?} exited with {status}");
+    Ok(())
+}
+
+/// Types the blocks of the page in their order, and does between them what its text asks the reader to do.
+fn three_servers(servers: &mut [BareMachine<'_>; 3]) -> Result<String> {
+    let [
+        init,
+        invite,
+        join,
+        status,
+        deploy,
+        write,
+        update,
+        break_it,
+        roll_back,
+        after_cut,
+        after_boot,
+        backup,
+        restore,
+    ] = docs::blocks_of("docs/tutorial.md", "three_servers")?;
+    typed(&servers[0], &init, "")?;
+    for joining in &servers[1..] {
+        let token = typed(&servers[0], &invite, "")?;
+        typed(joining, &join, &token)?;
+    }
+    for block in [&status, &deploy, &write, &update, &break_it, &roll_back] {
+        typed(&servers[0], block, "")?;
+    }
+
+    let database = server_with_database(&servers[0])?;
+    let other = if database == 2 { 1 } else { 2 };
+    servers[other].power_off()?;
+    typed(&servers[0], &after_cut, "")?;
+    servers[other].power_on()?;
+    typed(&servers[0], &after_boot, "")?;
+
+    let began = Instant::now();
+    servers[database].power_off()?;
+    servers[database].power_on()?;
+    typed(&servers[0], &after_boot, "")?;
+    let outage = began.elapsed();
+
+    typed(&servers[0], &backup, "")?;
+    typed(&servers[0], &restore, "")?;
+    Ok(format!(
+        "the rows are back {} s after a power cut of the database's server",
+        outage.as_secs()
+    ))
+}
+
+/// Returns the number of the server that has the database's volume.
+fn server_with_database(server: &BareMachine<'_>) -> Result<usize> {
+    let listed = server.does(&["revoada", "volume", "list"], "")?;
+    let line = listed.lines().find(|line| line.starts_with("guestbook_db"));
+    let has_it = |number: &usize| line.is_some_and(|line| line.contains(&format!("node-{}", number + 1)));
+    (0..3)
+        .find(has_it)
+        .with_context(|| format!("no node has the volume: {listed}"))
+}
+
+/// Types the commands of a block, compares their output with the page, and returns the last one's stdout.
+fn typed(server: &BareMachine<'_>, block: &[PageCommand], input: &str) -> Result<String> {
+    let mut printed = String::new();
+    for command in block {
+        println!("$ {}", command.text);
+        let script = format!("cd {APPLICATION}\n{}", command.text);
+        let output = server.run(&["timeout", COMMAND_LIMIT_S, "bash", "-ec", &script], input)?;
+        let both = format!("{}{}", output.reported, output.printed);
+        print!("{both}");
+        let place = format!("docs/tutorial.md:{}", command.line);
+        ensure!(output.is_success != command.must_fail, "{place}: unexpected exit code");
+        if let Some(line) = command.missing_line(&both) {
+            bail!("{place}: the output lacks {line:?}");
+        }
+        printed = output.printed;
+    }
+    Ok(printed)
+}
