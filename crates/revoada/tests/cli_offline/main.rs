@@ -471,8 +471,12 @@ fn help_has_the_commands_in_groups_and_the_global_options_once() {
     let folder = Folder::new();
     let first = folder.run(&["--help"]);
     assert_eq!((first.code, first.stderr.as_str()), (0, ""));
-    for group in ["Cluster", "Resources", "Nodes", "Access", "Backup", "Tools"] {
-        assert!(first.stdout.contains(&format!("\n {group}\n")), "{}", first.stdout);
+    let all = folder.run(&["help", "all"]);
+    assert_eq!((all.code, all.stderr.as_str()), (0, ""));
+    for (group, is_common) in [("Applications", true), ("Servers", true), ("Tools", false)] {
+        let heading = format!("\n {group}\n");
+        assert_eq!(first.stdout.contains(&heading), is_common, "{}", first.stdout);
+        assert!(all.stdout.contains(&heading), "{}", all.stdout);
     }
     assert_eq!(first.stdout.matches("--endpoint <").count(), 1, "{}", first.stdout);
     // Without arguments it is an error with the same text, also where the environment names a folder, as here.

@@ -10,79 +10,71 @@ use clap::{Arg, Command, CommandFactory as _, ValueEnum as _};
 use crate::commands::arguments::{Arguments, MACHINE_COMMANDS, REMOTE_OPTIONS};
 use crate::output::OutputFormat;
 
-/// The groups of `revoada --help`, each with its commands in order.
-const GROUPS: [(&str, &[&str]); 6] = [
-    (
-        "Cluster",
-        &[
-            "up",
-            "down",
-            "init",
-            "status",
-            "top",
-            "ui",
-            "health",
-            "events",
-            "history",
-            "chain",
-            "kubeconfig",
-            "certs",
-            "cluster-file",
-            "upgrade",
-            "recover",
-        ],
-    ),
-    (
-        "Resources",
-        &[
-            "apply",
-            "get",
-            "list",
-            "delete",
-            "watch",
-            "undo",
-            "logs",
-            "exec",
-            "run",
-            "port-forward",
-            "secret",
-            "job",
-            "volume",
-            "content",
-        ],
-    ),
-    (
-        "Nodes",
-        &[
-            "join",
-            "join-token",
-            "admit",
-            "trust",
-            "leave",
-            "remove",
-            "members",
-            "roles",
-            "promote",
-            "demote",
-            "drain",
-            "quarantine",
-            "restore",
-            "start",
-            "kill",
-            "pause",
-            "resume",
-            "key",
-            "node",
-            "etcd",
-        ],
-    ),
-    ("Access", &["user", "token", "login", "context", "can", "audit"]),
-    ("Backup", &["backup", "snapshot", "migrate"]),
-    (
-        "Tools",
-        &["check", "simulate", "drill", "bench", "install", "completions", "man"],
-    ),
+/// A heading of the help, with its commands in order.
+struct CommandGroup {
+    title: &'static str,
+    /// The commands that `revoada --help` lists, separated by spaces.
+    common: &'static str,
+    /// Those that only `revoada help all` lists.
+    rare: &'static str,
+}
+
+const GROUPS: [CommandGroup; 8] = [
+    CommandGroup {
+        title: "Applications",
+        common: "deploy ps logs exec run port-forward job secret image apply",
+        rare: "",
+    },
+    CommandGroup {
+        title: "Data",
+        common: "volume backup",
+        rare: "content snapshot migrate",
+    },
+    CommandGroup {
+        title: "Servers",
+        common: "init join-token join drain restore remove leave upgrade",
+        rare: "admit trust promote demote quarantine recover install key cluster-file node etcd",
+    },
+    CommandGroup {
+        title: "State of the cluster",
+        common: "status health events ui",
+        rare: "top members roles history chain",
+    },
+    CommandGroup {
+        title: "Access",
+        common: "login user token kubeconfig",
+        rare: "context can audit certs",
+    },
+    CommandGroup {
+        title: "A trial cluster on this machine",
+        common: "up down",
+        rare: "kill start pause resume drill",
+    },
+    CommandGroup {
+        title: "Resources",
+        common: "",
+        rare: "get list delete watch undo",
+    },
+    CommandGroup {
+        title: "Tools",
+        common: "",
+        rare: "check simulate bench completions man",
+    },
 ];
+
+/// The extent of the list of commands.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ListedCommands {
+    Common,
+    All,
+}
+
+impl CommandGroup {
+    fn names(&self, listed: ListedCommands) -> Vec<&'static str> {
+        let rare = self.rare.split_whitespace().filter(|_| listed == ListedCommands::All);
+        self.common.split_whitespace().chain(rare).collect()
+    }
+}
 
 /// Space between the longest name of a command and the descriptions.
 const GAP_COLUMNS: usize = 2;
@@ -96,6 +88,10 @@ const COMMAND_TEMPLATE: &str = "\
 
 /// Replaces the help of clap, which it returns as an error, by the one of this module. Returns any other error as it is.
 pub fn explain(error: clap::Error) -> clap::Error {
+    if std::env::args_os().skip(1).take(2).eq(["help", "all"]) {
+        let help = described(ListedCommands::All).try_get_matches_from(["revoada", "--help"]);
+        return help.err().unwrap_or(error);
+    }
     let is_help = |kind| {
         matches!(
             kind,
@@ -106,14 +102,14 @@ pub fn explain(error: clap::Error) -> clap::Error {
     if !is_help(error.kind()) && error.kind() != ErrorKind::MissingSubcommand {
         return error;
     }
-    match described().try_get_matches() {
+    match described(ListedCommands::Common).try_get_matches() {
         Err(help) if is_help(help.kind()) => help,
         _ => error,
     }
 }
 
 /// Describes the command line for its help texts.
-fn described() -> Command {
+fn described(listed: ListedCommands) -> Command {
     let formats: Vec<&str> = OutputFormat::value_variants()
         .iter()
         .map(|format| format.name())
@@ -127,7 +123,7 @@ fn described() -> Command {
         });
     let template = format!(
         "{{about-with-newline}}\n{{usage-heading}} {{usage}}\n\n{}\n{header}Options:{header:#}\n{{options}}{{after-help}}",
-        commands(&command),
+        commands(&command, listed),
         header = command.get_styles().get_header()
     );
     let globals: Vec<Arg> = command
@@ -146,20 +142,29 @@ fn with_note(arg: Arg, note: &str) -> Arg {
 }
 
 /// Lists the commands in their groups, each with its description.
-fn commands(plain: &Command) -> String {
+fn commands(plain: &Command, listed: ListedCommands) -> String {
     let (header, literal) = (plain.get_styles().get_header(), plain.get_styles().get_literal());
     let width = plain.get_subcommands().map(|command| command.get_name().len()).max();
     let width = width.unwrap_or_default() + GAP_COLUMNS;
     let mut text = format!("{header}Commands:{header:#}\n");
-    for (group, names) in GROUPS {
+    for group in GROUPS {
+        let (title, names) = (group.title, group.names(listed));
+        if names.is_empty() {
+            continue;
+        }
         // No empty lines: everything up to the next one is a list of commands, also for scripts that read it.
-        text.push_str(&format!(" {header}{group}{header:#}\n"));
+        text.push_str(&format!(" {header}{title}{header:#}\n"));
         for name in names {
             let about = plain.find_subcommand(name).and_then(Command::get_about);
             let about = about.map(ToString::to_string).unwrap_or_default();
             let space = width.saturating_sub(name.len());
             text.push_str(&format!("  {literal}{name}{literal:#}{:space$}{about}\n", ""));
         }
+    }
+    if listed == ListedCommands::Common {
+        text.push_str(&format!(
+            "\n`{literal}revoada help all{literal:#}` also lists the rarer commands.\n"
+        ));
     }
     text
 }
@@ -223,7 +228,10 @@ mod tests {
     fn help(name: &str) -> String {
         let mut words: Vec<&str> = name.split(' ').collect();
         words.insert(1, "help");
-        let help = described().term_width(80).try_get_matches_from(words).unwrap_err();
+        let help = described(ListedCommands::All)
+            .term_width(80)
+            .try_get_matches_from(words)
+            .unwrap_err();
         assert_eq!(help.kind(), ErrorKind::DisplayHelp, "{name}");
         help.to_string()
     }
@@ -274,7 +282,10 @@ mod tests {
     #[test]
     fn every_command_is_in_one_group() {
         let command = Arguments::command();
-        let grouped: Vec<&str> = GROUPS.iter().flat_map(|(_, names)| names.iter().copied()).collect();
+        let grouped: Vec<&str> = GROUPS
+            .iter()
+            .flat_map(|group| group.names(ListedCommands::All))
+            .collect();
         let unique: BTreeSet<&str> = grouped.iter().copied().collect();
         let all: BTreeSet<&str> = shown(&command).map(Command::get_name).collect();
         assert_eq!(unique, all);
@@ -282,11 +293,26 @@ mod tests {
     }
 
     #[test]
-    fn the_first_help_has_all_commands_then_the_global_options_then_examples() {
+    fn the_first_help_begins_with_applications_and_leaves_rare_commands_out() {
+        let text = described(ListedCommands::Common)
+            .term_width(80)
+            .render_help()
+            .to_string();
+        assert_fits(&text);
+        assert!(text.lines().next().unwrap().contains("Compose"), "{text}");
+        assert!(text.contains("Commands:\n Applications\n  deploy "), "{text}");
+        assert!(
+            !text.contains("\n  chain ") && text.contains("revoada help all"),
+            "{text}"
+        );
+    }
+
+    #[test]
+    fn the_whole_help_has_all_commands_then_the_global_options_then_examples() {
         let text = help("revoada");
         assert_fits(&text);
         let (commands, rest) = text.split_once("\n\nOptions:\n").unwrap();
-        let (_, commands) = commands.split_once("\n\nCommands:\n Cluster\n").unwrap();
+        let (_, commands) = commands.split_once("\n\nCommands:\n Applications\n").unwrap();
         assert!(!commands.contains("\n\n"), "{commands}");
         assert!(
             commands.contains("\n  cluster-file  Creates or shows a cluster file"),
@@ -311,7 +337,7 @@ mod tests {
 
     #[test]
     fn every_command_has_an_example_and_no_global_options() {
-        for name in names(&described(), "revoada") {
+        for name in names(&described(ListedCommands::All), "revoada") {
             let help = help(&name);
             let calls = |example: &String| format!("{example} ").starts_with(&format!("{name} "));
             assert!(examples(&help).iter().any(calls), "{name}: {help}");
@@ -343,7 +369,9 @@ mod tests {
 
     #[test]
     fn every_example_is_accepted() {
-        let names = names(&described(), "revoada").into_iter().chain(["revoada".to_owned()]);
+        let names = names(&described(ListedCommands::All), "revoada")
+            .into_iter()
+            .chain(["revoada".to_owned()]);
         for example in names.flat_map(|name| examples(&help(&name))) {
             let parsed = Arguments::command().try_get_matches_from(words(&example));
             if let Err(error) = parsed {

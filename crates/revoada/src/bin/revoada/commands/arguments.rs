@@ -9,7 +9,7 @@ use clap::{ArgAction, ArgMatches, Args, CommandFactory as _, Parser, Subcommand}
 use crate::commands;
 use crate::output::OutputFormat;
 
-/// A control plane that keeps a cluster in its declared topology.
+/// Runs your Compose files on a cluster of servers that looks after itself
 #[derive(Debug, Parser)]
 #[command(
     name = "revoada",
@@ -18,11 +18,11 @@ use crate::output::OutputFormat;
     max_term_width = 80,
     after_help = "\
 Examples:
-  revoada up                          starts five nodes here, until Ctrl-C
-  revoada status                      shows them, from another terminal
-  revoada apply -f manifest.yaml      creates a resource
-  revoada get ConfigMap hello -o json
-  revoada kill node-1                 kills a node: a worker takes over
+  revoada init lab --api jobs         creates a cluster, on its first server
+  revoada join                        adds a server, with a join token
+  revoada deploy                      runs the compose.yaml of this folder
+  revoada ps                          shows what runs, and where
+  revoada up --api jobs               a trial cluster here, until Ctrl-C
 
 `revoada COMMAND --help` shows the options of a command, and more examples.
 
