@@ -382,6 +382,16 @@ impl TaskDriver for ContainerDrivers {
     }
 }
 
+/// Returns the mistakes in the options of a task that depend neither on the node nor on the allocation.
+pub(crate) fn option_errors(config: &serde_json::Map<String, serde_json::Value>) -> Vec<String> {
+    let options = ContainerOptions(config);
+    let image = options.text("image").ok().flatten();
+    let mut errors = Vec::from_iter(image.and_then(|name| images::ImageName::parse(&name).err()));
+    errors.extend(arguments::extra_hosts(options).err());
+    errors.extend(mounts::option_errors(options));
+    errors
+}
+
 /// Checks that an engine answers.
 async fn ping(engine: &EngineClient) -> Result<String, EngineCallError> {
     // The label is one that no container has, so the answer is short however many there are.

@@ -141,14 +141,24 @@ fn text_of(task: &TaskContext, template: &TaskTemplate, sources: &TemplateSource
             )
         })?,
     };
-    let left = Some(template.left_delim.as_str()).filter(|left| !left.is_empty());
-    let right = Some(template.right_delim.as_str()).filter(|right| !right.is_empty());
-    let tree = parser::parse(&source, left.unwrap_or("{{"), right.unwrap_or("}}"))?;
+    let tree = parse(template, &source)?;
     match interpreter::run(&tree, sources, template.err_missing_key) {
         // The error may come from the gap that a missing value left.
         Err(_) if !sources.missing.borrow().is_empty() => Ok(String::new()),
         result => result,
     }
+}
+
+fn parse<'a>(template: &TaskTemplate, source: &'a str) -> Result<parser::TemplateTree<'a>, String> {
+    let left = Some(template.left_delim.as_str()).filter(|left| !left.is_empty());
+    let right = Some(template.right_delim.as_str()).filter(|right| !right.is_empty());
+    parser::parse(source, left.unwrap_or("{{"), right.unwrap_or("}}"))
+}
+
+/// Describes the first mistake in the text that a job has for a template, such as an unknown function.
+pub(crate) fn syntax_error(template: &TaskTemplate) -> Option<String> {
+    let error = parse(template, &template.embedded_tmpl).err()?;
+    Some(format!("the template {:?}, {error}", template.dest_path))
 }
 
 fn read_source(task: &TaskContext, path: &str) -> io::Result<String> {

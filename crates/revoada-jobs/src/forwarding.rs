@@ -24,7 +24,7 @@ use tokio::time::Instant;
 
 use crate::caller::{CALLER_HEADER, ForwardedCaller};
 use crate::limits::{LEADER_POLL_INTERVAL, LEADER_WAIT_MAX};
-use crate::message::{NOT_LEADER, nomad_refusal, path, read_body, reroot};
+use crate::message::{NOT_LEADER, nomad_refusal, path, read_request_body, reroot};
 use crate::service::JobsService;
 
 /// The prefix under which the listeners of the native API serve Nomad's.
@@ -95,7 +95,7 @@ impl JobsService {
             let mut request = || Request::from_parts(parts.clone(), body.take().unwrap_or_default());
             return self.ask_leader(&mut request, false).await;
         }
-        match read_body(body).await {
+        match read_request_body(body).await {
             Ok(body) => {
                 let mut request = || Request::from_parts(parts.clone(), Body::from(body.clone()));
                 let is_read = parts.method == Method::GET && !parts.uri.path().ends_with("/gc");

@@ -37,6 +37,8 @@ const _: () = assert!(COMMIT_BYTES_MAX / RECORD_BYTES_MIN < revoada_core::limits
 pub const COMMANDS_WAITING_MAX: usize = 2_048;
 /// The longest body of a request that is read as a whole.
 pub const REQUEST_BYTES_MAX: usize = 8 << 20;
+/// The most bytes of a longer body that are read, so that its sender gets the refusal.
+pub const DISCARDED_BYTES_MAX: usize = 256 << 20;
 /// The same for the heartbeat of an untrusted node.
 pub const UNTRUSTED_HEARTBEAT_BYTES_MAX: usize = 2 << 20;
 /// The same for a request with only an id.

@@ -9,14 +9,15 @@ use axum::extract::Request;
 use axum::http::{Method, StatusCode, Uri};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
+use futures::StreamExt as _;
 use revoada_attest::NodeId;
 use revoada_core::error::ErrorKind;
-use revoada_net::http_body::read_within;
+use revoada_net::http_body::{BodyError, read_within};
 use revoada_scheduler::{AllocationState, JobResource, NodeFingerprint, StringMap, VolumeReport, WorkId};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::limits::{REQUEST_BODY_WAIT_MAX, REQUEST_BYTES_MAX};
+use crate::limits::{DISCARDED_BYTES_MAX, REQUEST_BODY_WAIT_MAX, REQUEST_BYTES_MAX};
 
 /// The paths of the requests.
 pub mod path {
@@ -117,6 +118,24 @@ pub fn post(path: &'static str, body: Bytes) -> Request {
 /// Reads a whole body, within the limits of size and time.
 pub async fn read_body(body: Body) -> io::Result<Bytes> {
     Ok(read_within(body, REQUEST_BYTES_MAX, REQUEST_BODY_WAIT_MAX).await?)
+}
+
+/// As [`read_body`], for a user's request. Most clients read no answer before they have sent their whole body, so the rest of
+/// one that is too large is read and dropped, up to a limit.
+pub async fn read_request_body(mut body: Body) -> io::Result<Bytes> {
+    let read = read_within(&mut body, REQUEST_BYTES_MAX, REQUEST_BODY_WAIT_MAX).await;
+    if matches!(read, Err(BodyError::TooLarge(_))) {
+        let discard = async {
+            let (mut chunks, mut bytes) = (body.into_data_stream(), 0);
+            while bytes < DISCARDED_BYTES_MAX
+                && let Some(Ok(chunk)) = chunks.next().await
+            {
+                bytes += chunk.len();
+            }
+        };
+        let _ = tokio::time::timeout(REQUEST_BODY_WAIT_MAX, discard).await;
+    }
+    Ok(read?)
 }
 
 pub async fn read_json<T: DeserializeOwned>(body: Body) -> io::Result<T> {

@@ -145,7 +145,8 @@ pub fn canonical_job(job: Value, target: JobTarget<'_>) -> Result<Value, Invalid
 
 /// As [`canonical_job`], with the warnings about unknown fields.
 fn completed(job: Value, target: JobTarget<'_>) -> Result<(Value, Vec<String>), InvalidJob> {
-    let decode::DecodedJob { mut job, warnings } = decode::decode_job(job)?;
+    let decode::DecodedJob { mut job, mut warnings } = decode::decode_job(job)?;
+    warnings.extend(ineffective::dropped_tokens(&job));
     defaults::complete_job(&mut job, target)?;
     Ok((job, warnings))
 }

@@ -6,10 +6,13 @@
 
 mod blocks;
 mod collections;
+mod decimal;
 mod encodings;
 mod evaluate;
+mod files;
 mod functions;
 mod strings;
+mod templates;
 #[cfg(test)]
 mod tests;
 mod values;
@@ -17,23 +20,40 @@ mod variables;
 
 use hcl::edit::Span;
 use hcl::edit::structure::Body;
+use hcl::edit::visit_mut::VisitMut as _;
+use revoada_scheduler::StringMap;
 use revoada_scheduler::limits::JOB_BYTES_MAX;
 use serde_json::Value;
 
 use crate::InvalidJob;
+pub use files::JobFileFolders;
+use templates::TemplateTrimmer;
 
 /// The stack of the thread that reads a file. The parser and the evaluator recurse, each up to a limit of its own.
 const READER_STACK_BYTES: usize = 32 << 20;
 /// The most `=` and `:` in a file. The parser's time grows with the square of an object's keys.
 const SEPARATORS_MAX: usize = 10_000;
 
-/// The values of a job file's variables.
+/// The inputs of a job file: the values of its variables, of which later ones win, and the files that it may read.
 #[derive(Debug, Clone, Default)]
 pub struct JobFileVariables {
-    /// The text of variable files.
-    pub file: String,
-    /// Values from flags, which win.
-    pub flags: revoada_scheduler::StringMap,
+    /// Values from the environment. The job file need not declare them.
+    pub environment: StringMap,
+    /// Variable files.
+    pub files: Vec<VariableFile>,
+    /// Values from flags.
+    pub flags: StringMap,
+    /// The files for `file()` and its relatives; none refuses those functions.
+    pub folders: Option<JobFileFolders>,
+}
+
+/// A file with lines `NAME = VALUE`, or with a JSON object.
+#[derive(Debug, Clone)]
+pub struct VariableFile {
+    /// Its name in messages.
+    pub name: String,
+    /// Its content.
+    pub text: String,
 }
 
 /// A mistake in a job file.
@@ -66,7 +86,7 @@ fn offset(syntax: &dyn Span) -> Option<usize> {
     syntax.span().map(|span| span.start)
 }
 
-/// Reads a job file in HCL2, and returns the JSON that the `nomad` command would send. It reads no other file.
+/// Reads a job file in HCL2, and returns the JSON that the `nomad` command would send.
 ///
 /// A hostile file can keep it busy for some seconds, so an asynchronous caller runs it on a blocking thread.
 ///
@@ -87,9 +107,7 @@ pub fn parse_job_file(text: &str, variables: &JobFileVariables) -> Result<Value,
 fn read_job_file(text: &str, variables: &JobFileVariables) -> Result<Value, String> {
     let text = normalized(text)?;
     let file = parse(&text)?;
-    let values = normalized(&variables.file).and_then(|text| parse(&text));
-    let values = values.map_err(|problem| format!("variable file: {problem}"))?;
-    let job = variables::evaluate_file(&file, &values, &variables.flags).and_then(blocks::job_of_entries);
+    let job = variables::evaluate_file(&file, variables).and_then(blocks::job_of_entries);
     job.map_err(|fault| match fault.at {
         Some(at) => {
             let line = 1 + text.bytes().take(at).filter(|&byte| byte == b'\n').count();
@@ -113,8 +131,27 @@ fn normalized(text: &str) -> Result<String, String> {
 }
 
 fn parse(text: &str) -> Result<Body, String> {
-    hcl::edit::parser::parse_body(text).map_err(|error| {
+    let mut body = hcl::edit::parser::parse_body(text).map_err(|error| {
         let at = error.location();
-        format!("line {}, column {}: {}", at.line(), at.column(), error.message())
-    })
+        let message = match has_variable_in_label(error.line()) {
+            true => {
+                "the label of a block cannot contain ${…}; a job takes its name from the attributes `id` and `name`, and \
+                 other blocks from the `labels` of a `dynamic` block"
+            }
+            false => error.message(),
+        };
+        format!("line {}, column {}: {message}", at.line(), at.column())
+    })?;
+    TemplateTrimmer(text).visit_body_mut(&mut body);
+    Ok(body)
+}
+
+/// Returns true for a line such as `job "${var.name}" {`.
+fn has_variable_in_label(line: &str) -> bool {
+    let mut parts = line.split('"');
+    let (kind, label) = (
+        parts.next().unwrap_or_default().trim(),
+        parts.next().unwrap_or_default(),
+    );
+    !kind.is_empty() && kind.chars().all(|c| c.is_ascii_alphanumeric() || c == '_') && label.contains("${")
 }

@@ -16,6 +16,6 @@ mod schema;
 
 pub use admission::{AdmittedJob, InvalidJob, JobTarget, admit_job, canonical_job, host_options};
 pub use diff::diff_jobs;
-pub use job_file::{JobFileVariables, parse_job_file};
-pub use periodic::next_launch_ns;
+pub use job_file::{JobFileFolders, JobFileVariables, VariableFile, parse_job_file};
+pub use periodic::{launch_obstacle, next_launch_ns};
 pub use pods::{DocumentReference, PodJob, ReferencedDocuments, job_of_resource, runs_kind};

@@ -3,6 +3,8 @@
 //! Nomad reads six fields as five and a year, and has seconds only with seven. croner reads six as seconds and five, so every
 //! expression gets seven fields first. Rejected: croner's reading, with which `0 0 * * * 2030` would be an error.
 
+mod grammar;
+
 use croner::Cron;
 use croner::parser::CronParser;
 use jiff::Timestamp;
@@ -40,8 +42,27 @@ pub(crate) fn cron_expressions(schedule: &PeriodicSpec) -> impl Iterator<Item = 
 pub(crate) fn time_zone(name: &str) -> Option<TimeZone> {
     match name {
         "" | "UTC" => Some(TimeZone::UTC),
+        "Local" => Some(local_zone().unwrap_or(TimeZone::UTC)),
         _ => TimeZone::get(name).ok(),
     }
+}
+
+/// Returns the machine's own zone, which Go takes from `TZ` or else from `/etc/localtime`.
+fn local_zone() -> Option<TimeZone> {
+    match std::env::var("TZ") {
+        Ok(name) => TimeZone::get(name.trim_start_matches(':')).ok(),
+        Err(_) => TimeZone::tzif("Local", &std::fs::read("/etc/localtime").ok()?).ok(),
+    }
+}
+
+/// Returns the reason why this machine cannot launch a schedule that another one has accepted.
+pub fn launch_obstacle(schedule: &PeriodicSpec) -> Option<String> {
+    let zone = &schedule.time_zone;
+    (schedule.enabled && time_zone(zone).is_none()).then(|| {
+        format!(
+            "it is not launched, because the leader does not know the time zone {zone:?}; install tzdata on all nodes"
+        )
+    })
 }
 
 /// Reads an expression of Nomad's.
@@ -49,6 +70,11 @@ pub(crate) fn parse_cron(expression: &str) -> Result<Cron, String> {
     if expression.len() > CRON_BYTES_MAX || !expression.is_ascii() {
         return Err(format!("it must have at most {CRON_BYTES_MAX} ASCII characters"));
     }
+    let parser = CronParser::builder().sloppy_ranges(true).build();
+    if let Some(cron) = grammar::normalized(expression).and_then(|whole| parser.parse(&whole).ok()) {
+        return Ok(cron);
+    }
+    // croner has a few more spellings, such as `@midnight`, which stored jobs may use.
     let whole = match expression.split_whitespace().count() {
         1 if expression.trim().starts_with('@') => expression.to_owned(),
         5 => format!("0 {expression} *"),
@@ -56,7 +82,6 @@ pub(crate) fn parse_cron(expression: &str) -> Result<Cron, String> {
         7 => expression.to_owned(),
         _ => return Err("missing field(s): it must have 5, 6 (with a year) or 7 (with seconds and a year)".to_owned()),
     };
-    let parser = CronParser::builder().sloppy_ranges(true).build();
     parser.parse(&whole).map_err(|error| error.to_string())
 }
 
@@ -86,6 +111,17 @@ mod tests {
             ("@weekly", Some("2030-03-10T00:00:00Z")),
             ("0 0 L * ?", Some("2030-03-31T00:00:00Z")),
             ("0 0 20 * fri", Some("2030-03-08T00:00:00Z")),
+            ("0 0 * April Monday", Some("2030-04-01T00:00:00Z")),
+            ("? 11 ? ? ? ?", Some("2030-03-05T11:00:00Z")),
+            ("7,,09, * * * *", Some("2030-03-05T10:07:00Z")),
+            ("5,* 12 * * *", Some("2030-03-05T12:00:00Z")),
+            ("0 0 1 1 * */4", Some("2034-01-01T00:00:00Z")),
+            ("0 0 0 * * * * ignored", Some("2030-03-06T00:00:00Z")),
+            ("0 0 * * friL", Some("2030-03-29T00:00:00Z")),
+            ("0 0 * * monday#2", Some("2030-03-11T00:00:00Z")),
+            ("0 0 lw * *", Some("2030-03-29T00:00:00Z")),
+            ("0 0 9w,20 * *", Some("2030-03-08T00:00:00Z")),
+            ("0 0 * * 1/6", Some("2030-03-11T00:00:00Z")),
             ("0 0 1 1 * 2020", None),
             ("0 0 30 2 *", None),
         ] {
@@ -95,6 +131,19 @@ mod tests {
                 "{spec}"
             );
         }
+    }
+
+    #[test]
+    fn a_zone_that_the_machine_lacks_is_named() {
+        let obstacle = |zone: &str| {
+            launch_obstacle(&PeriodicSpec {
+                enabled: true,
+                time_zone: zone.to_owned(),
+                ..PeriodicSpec::default()
+            })
+        };
+        assert_eq!(["UTC", "Local"].map(obstacle), [None, None]);
+        assert!(obstacle("Mars/Olympus").unwrap().contains("\"Mars/Olympus\""));
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use revoada_core::access::AccessVerb;
 use revoada_core::error::ErrorKind;
-use revoada_jobspec::{AdmittedJob, InvalidJob, JobFileVariables, JobTarget};
+use revoada_jobspec::{AdmittedJob, InvalidJob, JobFileVariables, JobTarget, VariableFile};
 use revoada_scheduler::limits::JOB_BYTES_MAX;
 use revoada_scheduler::{
     DEFAULT_NAMESPACE, JobDocument, JobNamespace, JobRecord, JobRegistration, JobSource, JobVersion, NamespacedName,
@@ -270,8 +270,12 @@ fn parse_file(body: &[u8], region: &str) -> Result<Value, NomadRefusal> {
         return Err(NomadRefusal::bad_request("Job spec is empty"));
     }
     let variables = JobFileVariables {
-        file: fields.text("Variables")?,
+        files: vec![VariableFile {
+            name: "variable file".to_owned(),
+            text: fields.text("Variables")?,
+        }],
         flags: fields.text_map("VariableFlags")?,
+        ..JobFileVariables::default()
     };
     let invalid = |invalid| NomadRefusal::bad_request(format_args!("Failed to parse job: {invalid}"));
     let job = revoada_jobspec::parse_job_file(&text, &variables).map_err(invalid)?;

@@ -3,9 +3,10 @@
 //! Both are functions of the board alone, so an agent that adopts an allocation continues wherever the last one was.
 //! Rejected: Nomad's state machine of the allocation, which is a second state to store.
 
-use revoada_scheduler::{META_ORDERED_INIT, TaskPhase, TaskSpec};
+use revoada_scheduler::{META_DEPENDS_ON, META_ORDERED_INIT, TaskPhase, TaskSpec};
 
 use super::board::{AllocationBoard, AllocationEnding, BoardTask, StoredTask};
+use crate::checks::CheckStatus;
 
 /// The place of a task among the others, in the order of their starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -85,6 +86,23 @@ impl AllocationBoard {
                 .filter(|other| LifecycleRole::of(other.spec) < role)
                 .all(is_far_enough)
             && in_order.all(is_far_enough)
+            && (self.task(&task.name).has_started || self.has_dependencies(task))
+    }
+
+    /// Returns true if the tasks of its group that a task waits for have started, or are healthy. [`META_DEPENDS_ON`] in the
+    /// task's own metadata lists them.
+    fn has_dependencies(&self, task: &TaskSpec) -> bool {
+        let listed = task.meta.get(META_DEPENDS_ON).map_or("", String::as_str).split(',');
+        listed
+            .filter_map(|entry| entry.rsplit_once(':'))
+            .all(|(name, condition)| {
+                self.tasks().find(|other| other.spec.name == name).is_none_or(|other| {
+                    let checks: usize = other.spec.services.iter().map(|service| service.checks.len()).sum();
+                    let results = self.services.results.iter();
+                    let passing = results.filter(|result| result.task == name && result.status == CheckStatus::Success);
+                    other.stored.has_started && (condition != "healthy" || passing.count() >= checks)
+                })
+            })
     }
 
     /// Returns the reason why a task has to stop for good, if it has to.

@@ -259,6 +259,14 @@ fn requested(options: ContainerOptions<'_>) -> Result<Vec<Result<ContainerMount,
     Ok(mounts)
 }
 
+/// Returns the reasons why mounts of these options cannot be read.
+pub(super) fn option_errors(options: ContainerOptions<'_>) -> Vec<String> {
+    match requested(options) {
+        Ok(mounts) => mounts.into_iter().filter_map(Result::err).collect(),
+        Err(error) => vec![error],
+    }
+}
+
 /// Returns all mounts of a task: those of its options, its volumes, and its folders unless another mount takes their place.
 fn all_mounts(task: &TaskContext) -> Result<Vec<ContainerMount>, String> {
     let mut mounts = Vec::new();

@@ -280,6 +280,42 @@ async fn options_become_flags_and_no_value_becomes_one() {
     assert_eq!(words, expected.split_whitespace().collect::<Vec<_>>());
 }
 
+#[test]
+fn a_port_is_published_for_its_protocol_on_its_address() {
+    use revoada_scheduler::PortProtocol::{Tcp, Udp};
+    let port = |host_ip: &str, ipv4_only, protocol| AllocatedPort {
+        host_ip: host_ip.to_owned(),
+        ipv4_only,
+        protocol: Some(protocol),
+        ..http_port(1)
+    };
+    let mut flags = arguments::EngineFlags::default();
+    flags.publish(&[
+        port("0.0.0.0", false, Udp),
+        port("0.0.0.0", true, Tcp),
+        port("::", false, Tcp),
+    ]);
+    let expected = [
+        "--publish=1:80/udp",
+        "--publish=0.0.0.0:1:80/tcp",
+        "--publish=[::]:1:80/tcp",
+    ];
+    assert_eq!(flags.0, expected);
+}
+
+#[tokio::test]
+async fn a_compose_service_has_a_quota_of_cpus_and_no_shares() {
+    let machine = TestMachine::scripted();
+    let spec = json!({"Config": {"cpus": "0.5"}, "Resources": {"CPU": 20}});
+    let sample = crate::fixtures::SampleTask::changed(spec, |job, _| {
+        job["Meta"] = json!({revoada_scheduler::META_GROUP_NAMES: "true"});
+    });
+    let engine = machine.drivers.engine().await.unwrap();
+    let mut flags = arguments::container_flags(&sample.task, &engine).unwrap().0;
+    flags.retain(|flag| flag.starts_with("--cpu"));
+    assert_eq!(flags, ["--cpu-period=100000", "--cpu-quota=50000"]);
+}
+
 #[tokio::test]
 async fn a_limit_that_the_engine_cannot_enforce_has_an_event() {
     let (machine, events) = (TestMachine::scripted(), Mutex::new(Vec::new()));

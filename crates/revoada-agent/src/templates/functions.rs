@@ -231,13 +231,38 @@ static FUNCTIONS: &[TemplateFunction] = &[
         Ok(Bool(a[1].text()?.starts_with(a[0].text()?)))
     }),
     pure("sprig_hasSuffix", 2, |a| Ok(Bool(a[1].text()?.ends_with(a[0].text()?)))),
+    pure("sprig_empty", 1, |a| Ok(Bool(!a[0].is_true()))),
+    variadic("sprig_coalesce", 0, |a| {
+        Ok(a.iter().find(|value| value.is_true()).cloned().unwrap_or(Nil))
+    }),
+    pure("sprig_splitList", 2, |a| match a[1].text()? {
+        "" => Ok(GoValue::list(vec!["".into()])),
+        text => split(a[0].text()?, text),
+    }),
+    pure("sprig_repeat", 2, |a| {
+        require_room(a[0].size()?.saturating_mul(a[1].text()?.len()))?;
+        Ok(a[1].text()?.repeat(a[0].size()?).into())
+    }),
+    pure("sprig_int", 1, |a| Ok(Int(sprig_int(&a[0])))),
+    variadic("sprig_add", 0, |a| {
+        Ok(Int(a.iter().map(sprig_int).fold(0, i64::wrapping_add)))
+    }),
+    pure("sprig_sub", 2, |a| {
+        Ok(Int(sprig_int(&a[0]).wrapping_sub(sprig_int(&a[1]))))
+    }),
+    variadic("sprig_mul", 1, |a| {
+        Ok(Int(a.iter().map(sprig_int).fold(1, i64::wrapping_mul)))
+    }),
     pure("sprig_nindent", 2, |a| {
         indent(a[0].size()?, &format!("\n{}", a[1].text()?))
     }),
 ];
 
 /// Sprig's names of functions that consul-template has too.
-const SPRIG_ALIASES: [(&str, &str); 14] = [
+const SPRIG_ALIASES: [(&str, &str); 17] = [
+    ("atoi", "sprig_int"),
+    ("int64", "sprig_int"),
+    ("sha256sum", "sha256Hex"),
     ("upper", "toUpper"),
     ("lower", "toLower"),
     ("title", "toTitle"),
@@ -268,6 +293,10 @@ pub(super) fn named(name: &str) -> Result<&'static TemplateFunction, String> {
                 "file" | "writeToFile" => {
                     "templates cannot read or write the node's files; use a variable or an artifact"
                 }
+                "sockaddr" => {
+                    "use `env \"attr.unique.network.ip-address\"` for the node's address; set another one in the `meta` of \
+                     each node, and use `env \"meta.NAME\"`"
+                }
                 "plugin" => "templates cannot run programs; use a prestart task",
                 "executeTemplate" => "use the action `template`",
                 "secret" | "secrets" | "pkiCert" => "Vault is not supported; use nomadVar",
@@ -291,6 +320,16 @@ impl TemplateFunction {
             "wrong number of args for {}: want {wanted} got {count}",
             self.name
         ))
+    }
+}
+
+/// Converts a value as Sprig does, to which anything that is no number is 0.
+fn sprig_int(value: &GoValue) -> i64 {
+    match value {
+        Int(number) => *number,
+        Float(number) => *number as i64,
+        Bool(flag) => (*flag).into(),
+        other => other.text().ok().and_then(|text| text.parse().ok()).unwrap_or(0),
     }
 }
 

@@ -362,3 +362,11 @@ fn sources_and_destinations_stay_in_the_allocations_folder() {
         assert!(!sample.top.path().join("x").exists());
     }
 }
+
+#[test]
+fn sprigs_numbers_take_strings_and_keep_their_order() {
+    let text = r#"{{ sprig_sub (sprig_mul (env "A") 7) (sprig_add 1 "2" "x") }} {{ sprig_atoi "3" | sprig_empty }}"#;
+    assert_eq!(rendered(text), "4 false");
+    let text = r#"{{ sprig_coalesce "" 0 (sprig_splitList "," "a, b") }} {{ sprig_repeat 2 "ab" }}"#;
+    assert_eq!(rendered(text), "[a  b] abab");
+}

@@ -131,7 +131,8 @@ impl JobDecoder {
                     .values_mut()
                     .for_each(|field| *field = self.free(field.take(), depth + 1, path));
             }
-            Value::Number(number) if number.as_i64().is_none() => {
+            // A whole number keeps all its digits.
+            Value::Number(number) if number.as_str().contains(['.', 'e', 'E']) => {
                 return match number.as_f64() {
                     Some(float) if float.fract() == 0.0 && float.abs() < 9e15 => (float as i64).into(),
                     Some(float) => float.into(),

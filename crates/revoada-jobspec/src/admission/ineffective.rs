@@ -19,6 +19,13 @@ const UNREGISTERED_FIELDS: [(&str, &str); 4] = [
     ("EnableTagOverride", "enable_tag_override"),
 ];
 
+/// Describes the tokens of a job, which are removed before it is stored.
+pub(super) fn dropped_tokens(job: &Value) -> impl Iterator<Item = String> {
+    let tokens = [("ConsulToken", "consul_token"), ("VaultToken", "vault_token")].into_iter();
+    let given = tokens.filter(|(key, _)| !is_zero(&job[key]));
+    given.map(|(_, name)| format!("{name} has no effect"))
+}
+
 pub(super) fn check_group(group: &TaskGroup, fields: &Value, job: &JobSpec, found: &mut JobFindings) {
     let name = &group.name;
     let metas = [&job.meta, &group.meta].into_iter();
@@ -39,6 +46,18 @@ pub(super) fn check_group(group: &TaskGroup, fields: &Value, job: &JobSpec, foun
             "Port {:?} is on the node's main address: host_network is \"default\", \"loopback\" or \"all\", not {:?}",
             port.label, port.host_network
         ));
+    }
+    let of_tasks = items(&fields["Tasks"]).iter().map(|task| &task["Resources"]);
+    for network in of_tasks.chain([fields]).flat_map(|owner| items(&owner["Networks"])) {
+        for key in ["MBits", "Device", "CIDR", "IP"]
+            .into_iter()
+            .filter(|key| !is_zero(&network[key]))
+        {
+            found.warn(format_args!(
+                "Group {name:?}: {} of a network has no effect",
+                key.to_lowercase()
+            ));
+        }
     }
     check_services(&fields["Services"], found);
     for (task, of_task) in group.tasks.iter().zip(items(&fields["Tasks"])) {
@@ -64,6 +83,12 @@ fn settings_of_task(task: &TaskSpec, fields: &Value, network: &Value) -> Vec<Str
     }
     if !is_zero(&fields["Resources"]["Cores"]) {
         settings.push("cores reserves their MHz, but does not pin the task to them".to_owned());
+    }
+    if items(&fields["Templates"])
+        .iter()
+        .any(|template| !is_zero(&template["VaultGrace"]))
+    {
+        settings.push("vault_grace has no effect".to_owned());
     }
     let unread = UNREAD_OPTIONS.into_iter().filter(is_set);
     settings.extend(unread.map(|option| format!("{option} has no effect")));

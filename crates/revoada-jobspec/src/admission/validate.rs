@@ -156,7 +156,7 @@ fn check_periodic(schedule: &PeriodicSpec, job: &JobSpec, found: &mut JobFinding
     let zone = &schedule.time_zone;
     found.require(
         time_zone(zone).is_some(),
-        format_args!("Invalid time zone {zone:?}: unknown time zone"),
+        format_args!("Invalid time zone {zone:?}: unknown time zone; check its name, and that this machine has tzdata"),
     );
     for expression in cron_expressions(schedule).take(CRONS_MAX) {
         if let Err(reason) = parse_cron(expression) {

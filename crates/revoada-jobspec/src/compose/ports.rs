@@ -103,6 +103,8 @@ pub fn published(ports: &ComposeField<'_>, is_upgraded: bool) -> Vec<PublishedPo
             if !is_upgraded {
                 ports.warn(format!("each port is open for both TCP and UDP{until}"));
                 (port.protocol, port.is_approximate) = (None, true);
+                let address = port.address.filter(|address| !address.is_unspecified());
+                port.address = address.map(|address| if address.is_loopback() { LOOPBACK } else { address });
             }
             match port.own_address() {
                 Some(address) if is_upgraded => item.warn(format!(

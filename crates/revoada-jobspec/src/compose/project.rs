@@ -99,6 +99,13 @@ pub fn translate(
             }
             secrets.entry(path).or_default().extend(items);
         }
+        if let Some(siblings) = relations.siblings.get(service) {
+            task["Meta"][META_DEPENDS_ON] = siblings.join(",").into();
+            if !input.cluster.is_upgraded {
+                let why = "may have no effect inside a shared network until `revoada upgrade finish` has run";
+                section.get("depends_on").warn(why);
+            }
+        }
         let mut group = json!({"Name": group_name, "Meta": relations.meta(service)});
         if discards_image_volumes(section) {
             group["Meta"][META_IMAGE_VOLUMES] = "discard".into();
@@ -173,6 +180,8 @@ struct ServiceRelations<'a> {
     aliases: BTreeMap<&'a str, BTreeSet<&'a str>>,
     /// The services that each one waits for, with the conditions.
     awaited: BTreeMap<&'a str, BTreeMap<&'a str, &'static str>>,
+    /// The services of its own group that each one waits for, as `TASK:CONDITION`.
+    siblings: BTreeMap<&'a str, Vec<String>>,
     networks: SharedNetworks<'a>,
 }
 
@@ -192,6 +201,8 @@ impl<'a> ServiceRelations<'a> {
             }
             relations.read_dependencies(all, name, &service.get("depends_on"));
         }
+        // A cycle may be among the services of one group, or only among the groups.
+        relations.refuse_cycles(all);
         relations.follow_networks(all, networks);
         relations.refuse_cycles(all);
         relations
@@ -214,9 +225,8 @@ impl<'a> ServiceRelations<'a> {
                 } else if owner == name || networks.owner_of(other) != owner {
                     of_owner.insert(other, condition);
                 } else if (other, condition) != (owner, "started") {
-                    field.child(other).warn(format!(
-                        "has no effect: a service in the network of {owner} starts as soon as {owner} runs"
-                    ));
+                    let siblings = self.siblings.entry(name).or_default();
+                    siblings.push(format!("{}:{condition}", group_name(other)));
                 }
             }
         }

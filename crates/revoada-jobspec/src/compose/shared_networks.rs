@@ -102,7 +102,7 @@ fn join(service: &ComposeSection<'_>, mut guest: Value, owner: &str, group: &mut
     }
     let mut task = guest["Tasks"][0].take();
     task["Lifecycle"] = json!({"Hook": "poststart", "Sidecar": true});
-    task["Meta"] = json!({META_RESTART: guest["Meta"][META_RESTART]});
+    task["Meta"][META_RESTART] = guest["Meta"][META_RESTART].take();
     task["RestartPolicy"] = guest["RestartPolicy"].take();
     if let Some(mode) = group["Tasks"][0]["Config"].get("network_mode") {
         task["Config"]["network_mode"] = mode.clone();

@@ -1,5 +1,6 @@
 mod loading;
 mod mounts;
+mod reference;
 mod values;
 
 use std::fs;

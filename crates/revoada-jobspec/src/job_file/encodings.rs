@@ -8,7 +8,7 @@ use ring::digest::{self, SHA1_FOR_LEGACY_USE_ONLY, SHA256, SHA512};
 use ring::rand::{SecureRandom, SystemRandom};
 use serde_json::Value;
 
-use super::values::{Computed, VALUE_BYTES_MIN, number, of_map, of_number, room, string};
+use super::values::{Computed, VALUE_BYTES_MIN, exact, of_map, room, string};
 
 /// The longest text that `yamldecode` reads. Aliases multiply it.
 const YAML_BYTES_MAX: usize = 64 << 10;
@@ -82,7 +82,7 @@ fn named_uuid(space: &str, name: &str) -> Computed<String> {
 }
 
 /// Gives decoded data the order of keys and the spelling of numbers that all values have.
-fn ordered(value: Value) -> Computed {
+pub(super) fn ordered(value: Value) -> Computed {
     match value {
         Value::Array(items) => items.into_iter().map(ordered).collect(),
         Value::Object(fields) => Ok(of_map(
@@ -91,7 +91,7 @@ fn ordered(value: Value) -> Computed {
                 .map(|(key, field)| Ok((key, ordered(field)?)))
                 .collect::<Computed<_>>()?,
         )),
-        Value::Number(_) if !value.is_i64() => of_number(number(&value)?),
+        Value::Number(_) if !value.is_i64() => exact(&value),
         _ => Ok(value),
     }
 }

@@ -8,12 +8,12 @@ use hcl::edit::expr::{
     BinaryOp, BinaryOperator, Expression, ForExpr, FuncCall, ObjectKey, TraversalOperator, UnaryOperator,
 };
 use hcl::edit::structure::{Block, Body, Structure};
-use hcl::edit::template::{Directive, Element, Strip, Template};
+use hcl::edit::template::{Directive, Element, Template};
 use hcl::edit::{Decorated, Ident};
 use serde_json::{Map, Value, json};
 
-use super::values::{VALUE_BYTES_MIN, boolean, count, list, number, of_map, of_number, room, string, weight};
-use super::{JobFileFault, JobFileResult, functions, offset};
+use super::values::{VALUE_BYTES_MIN, boolean, count, exact, list, of_map, room, string, weight};
+use super::{JobFileFault, JobFileFolders, JobFileResult, decimal, files, functions, offset};
 
 /// The most bytes of values that one file may compute.
 const WORK_BYTES_MAX: usize = 64 << 20;
@@ -49,13 +49,22 @@ pub(super) struct JobFileScope<'a> {
     computed: BTreeMap<String, Option<Value>>,
     /// The variables of loops, innermost last.
     bound: Vec<(String, Value)>,
+    /// The files that functions may read.
+    folders: Option<&'a JobFileFolders>,
     work_bytes: usize,
     depth: usize,
 }
 
 type TraversalSteps = [Decorated<TraversalOperator>];
 
-impl JobFileScope<'_> {
+impl<'a> JobFileScope<'a> {
+    pub(super) fn new(folders: Option<&'a JobFileFolders>) -> Self {
+        Self {
+            folders,
+            ..Self::default()
+        }
+    }
+
     fn spend(&mut self, bytes: usize) -> JobFileResult<()> {
         self.work_bytes = self.work_bytes.saturating_add(bytes);
         if self.work_bytes > WORK_BYTES_MAX {
@@ -156,7 +165,10 @@ impl JobFileScope<'_> {
 
     fn is_set(&self, expression: &Expression, depth: usize) -> bool {
         match expression {
-            Expression::FuncCall(call) => matches!(call.name.name.as_str(), "toset" | "setunion" | "setintersection"),
+            Expression::FuncCall(call) => matches!(
+                call.name.name.as_str(),
+                "toset" | "setunion" | "setintersection" | "fileset"
+            ),
             Expression::Traversal(path) if depth < 8 => {
                 let (Some(root), [step]) = (path.expr.as_variable(), &path.operators[..]) else {
                     return false;
@@ -213,9 +225,10 @@ impl JobFileScope<'_> {
         Ok(match expression {
             Expression::Null(_) => Value::Null,
             Expression::Bool(flag) => (**flag).into(),
-            Expression::Number(number) => match number.as_i64() {
-                Some(whole) => whole.into(),
-                None => of_number(number.as_f64().unwrap_or(f64::NAN))?,
+            // The parser's own value has only 64 bits.
+            Expression::Number(number) => match number.as_repr() {
+                Some(written) => exact(&Value::from(&**written))?,
+                None => exact(&number.value().to_string().into())?,
             },
             Expression::String(text) => text.as_str().into(),
             Expression::Array(items) => items
@@ -235,9 +248,9 @@ impl JobFileScope<'_> {
             }
             Expression::StringTemplate(template) => match template.as_single_element() {
                 Some(Element::Interpolation(only)) => self.value(&only.expr)?,
-                _ => self.text(template, 0)?,
+                _ => self.text(template)?,
             },
-            Expression::HeredocTemplate(heredoc) => self.text(&heredoc.template, heredoc.indent().unwrap_or(0))?,
+            Expression::HeredocTemplate(heredoc) => self.text(&heredoc.template)?,
             Expression::Parenthesis(inner) => self.value(inner.inner())?,
             Expression::Variable(name) => self.named(name.as_str(), &[])?,
             Expression::Traversal(path) => match path.expr.as_variable() {
@@ -255,7 +268,7 @@ impl JobFileScope<'_> {
             Expression::UnaryOp(operation) => {
                 let operand = self.value(&operation.expr)?;
                 match *operation.operator {
-                    UnaryOperator::Neg => of_number(-number(&operand)?)?,
+                    UnaryOperator::Neg => decimal::calculate(&0.into(), BinaryOperator::Minus, &operand)?,
                     UnaryOperator::Not => (!boolean(&operand)?).into(),
                 }
             }
@@ -271,15 +284,11 @@ impl JobFileScope<'_> {
             BinaryOperator::NotEq => (left != right).into(),
             BinaryOperator::And => (boolean(&left)? && boolean(&right)?).into(),
             BinaryOperator::Or => (boolean(&left)? || boolean(&right)?).into(),
-            BinaryOperator::Less => (number(&left)? < number(&right)?).into(),
-            BinaryOperator::LessEq => (number(&left)? <= number(&right)?).into(),
-            BinaryOperator::Greater => (number(&left)? > number(&right)?).into(),
-            BinaryOperator::GreaterEq => (number(&left)? >= number(&right)?).into(),
-            BinaryOperator::Plus => of_number(number(&left)? + number(&right)?)?,
-            BinaryOperator::Minus => of_number(number(&left)? - number(&right)?)?,
-            BinaryOperator::Mul => of_number(number(&left)? * number(&right)?)?,
-            BinaryOperator::Div => of_number(number(&left)? / number(&right)?)?,
-            BinaryOperator::Mod => of_number(number(&left)? % number(&right)?)?,
+            BinaryOperator::Less => decimal::compare(&left, &right)?.is_lt().into(),
+            BinaryOperator::LessEq => decimal::compare(&left, &right)?.is_le().into(),
+            BinaryOperator::Greater => decimal::compare(&left, &right)?.is_gt().into(),
+            BinaryOperator::GreaterEq => decimal::compare(&left, &right)?.is_ge().into(),
+            arithmetic => decimal::calculate(&left, arithmetic, &right)?,
         })
     }
 
@@ -339,7 +348,14 @@ impl JobFileScope<'_> {
             arguments.extend_from_slice(list(&last)?);
         }
         self.spend(functions::cost_bytes(name, &arguments))?;
-        let result = functions::call(name, &arguments);
+        let result = match (files::reads_files(name), self.folders) {
+            (true, Some(folders)) => folders.call(name, &arguments),
+            (true, None) => Err(
+                "filesystem function disabled: the server reads no files; `revoada apply` and `nomad job run` do"
+                    .to_owned(),
+            ),
+            (false, _) => functions::call(name, &arguments),
+        };
         if result.is_err() {
             // A function may have done most of its work before it failed, and `try` goes on.
             self.spend(functions::FAILURE_COST_BYTES)?;
@@ -439,109 +455,45 @@ impl JobFileScope<'_> {
         Ok(value)
     }
 
-    /// Renders a string or a heredoc, from whose lines outside directives the parser has removed `margin` characters.
-    fn text(&mut self, template: &Template, margin: usize) -> JobFileResult<Value> {
-        let mut output = TemplateOutput {
-            text: String::new(),
-            margin,
-            directives: 0,
-        };
-        self.render(template, (Strip::None, Strip::None), &mut output)?;
-        Ok(output.text.into())
+    /// Renders a string or a heredoc.
+    fn text(&mut self, template: &Template) -> JobFileResult<Value> {
+        let mut output = String::new();
+        self.render(template, &mut output)?;
+        Ok(output.into())
     }
 
-    /// Appends a template's text. The marks are those of the directives before and after it.
-    fn render(
-        &mut self,
-        template: &Template,
-        (before, after): (Strip, Strip),
-        output: &mut TemplateOutput,
-    ) -> JobFileResult<()> {
-        let mut previous = before;
-        for (at, element) in template.iter().enumerate() {
+    fn render(&mut self, template: &Template, output: &mut String) -> JobFileResult<()> {
+        for element in template {
             match element {
                 Element::Literal(literal) => {
                     self.spend(VALUE_BYTES_MIN + literal.len())?;
-                    let next = template.get(at + 1).map_or(after, |next| marks(next).0);
-                    output.push_literal(literal, previous.strip_end(), next.strip_start());
+                    output.push_str(literal);
                 }
-                Element::Interpolation(inner) => output.text.push_str(&string(&self.value(&inner.expr)?)?),
-                Element::Directive(directive) => {
-                    output.directives += 1;
-                    self.directive(directive, output)?;
-                    output.directives -= 1;
-                }
+                Element::Interpolation(inner) => output.push_str(&string(&self.value(&inner.expr)?)?),
+                Element::Directive(directive) => self.directive(directive, output)?,
             }
-            room(output.text.len())?;
-            previous = marks(element).1;
+            room(output.len())?;
         }
         Ok(())
     }
 
-    fn directive(&mut self, directive: &Directive, output: &mut TemplateOutput) -> JobFileResult<()> {
+    fn directive(&mut self, directive: &Directive, output: &mut String) -> JobFileResult<()> {
         match directive {
             Directive::If(choice) => {
-                let (then, otherwise, end) = (&choice.if_expr, choice.else_expr.as_ref(), choice.endif_expr.strip);
-                if boolean(&self.value(&then.cond_expr)?)? {
-                    return self.render(
-                        &then.template,
-                        (then.strip, otherwise.map_or(end, |other| other.strip)),
-                        output,
-                    );
+                if boolean(&self.value(&choice.if_expr.cond_expr)?)? {
+                    return self.render(&choice.if_expr.template, output);
                 }
-                otherwise.map_or(Ok(()), |other| self.render(&other.template, (other.strip, end), output))
+                let otherwise = choice.else_expr.as_ref();
+                otherwise.map_or(Ok(()), |other| self.render(&other.template, output))
             }
             Directive::For(each) => {
-                let (head, end) = (&each.for_expr, each.endfor_expr.strip);
+                let head = &each.for_expr;
                 self.repeat(
                     (head.key_var.as_ref(), &head.value_var),
                     &head.collection_expr,
-                    &mut |scope| scope.render(&head.template, (head.strip, end), output),
+                    &mut |scope| scope.render(&head.template, output),
                 )
             }
-        }
-    }
-}
-
-/// Returns the `~` marks of an element's first and last tag.
-fn marks(element: &Element) -> (Strip, Strip) {
-    match element {
-        Element::Literal(_) => (Strip::None, Strip::None),
-        Element::Interpolation(inner) => (inner.strip, inner.strip),
-        Element::Directive(directive) => match &**directive {
-            Directive::If(choice) => (choice.if_expr.strip, choice.endif_expr.strip),
-            Directive::For(each) => (each.for_expr.strip, each.endfor_expr.strip),
-        },
-    }
-}
-
-/// The text of a template that is being rendered.
-struct TemplateOutput {
-    text: String,
-    /// The indentation that `<<-` removes.
-    margin: usize,
-    /// Number of the directives around the current element.
-    directives: usize,
-}
-
-impl TemplateOutput {
-    /// Appends a literal. A `~` strips only its first or last line, since each line is a literal of its own in HCL.
-    fn push_literal(&mut self, literal: &str, strips_start: bool, strips_end: bool) {
-        // The parser may have removed all of the indentation that `~` would strip.
-        let was_stripped = self.margin > 0 && self.directives == 0 && literal.ends_with('\n');
-        let mut lines = literal.split_inclusive('\n').enumerate().peekable();
-        while let Some((at, mut line)) = lines.next() {
-            if at > 0 && self.directives > 0 {
-                let indentation = line.len() - line.trim_start_matches([' ', '\t']).len();
-                line = &line[indentation.min(self.margin)..];
-            }
-            if at == 0 && strips_start {
-                line = line.trim_start();
-            }
-            if lines.peek().is_none() && strips_end && !was_stripped {
-                line = line.trim_end();
-            }
-            self.text.push_str(line);
         }
     }
 }

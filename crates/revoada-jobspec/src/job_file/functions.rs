@@ -4,8 +4,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use serde_json::Value;
 
-use super::values::{Computed, boolean, count, integer, number, of_number, string, weight};
-use super::{collections, encodings, strings};
+use super::values::{Computed, boolean, count, exact, integer, number, of_number, string, weight};
+use super::{collections, decimal, encodings, strings};
 
 /// The work that a failed call counts as.
 pub(super) const FAILURE_COST_BYTES: usize = 32 << 10;
@@ -38,38 +38,31 @@ pub(super) fn call(name: &str, arguments: &[Value]) -> Computed {
         }
     }
     Err(match name {
-        "file" | "filebase64" | "fileexists" | "fileset" | "abspath" | "pathexpand" | "templatefile" => {
-            "filesystem function disabled: revoada reads no other file; `nomad job run` does".to_owned()
-        }
         "bcrypt" | "rsadecrypt" => "revoada does not have this function; `nomad job run` does".to_owned(),
         _ => format!("there is no function of this name with {} arguments", arguments.len()),
     })
 }
 
 fn of_numbers(name: &str, arguments: &[Value]) -> Computed<Option<Value>> {
-    let result = match (name, arguments) {
-        ("tobool", [value]) => return Ok(Some(boolean(value)?.into())),
-        ("tonumber", [value]) => number(value)?,
-        ("abs", [value]) => number(value)?.abs(),
-        ("ceil", [value]) => number(value)?.ceil(),
-        ("floor", [value]) => number(value)?.floor(),
-        ("signum", [value]) => integer(value)?.signum() as f64,
-        ("log", [value, base]) => number(value)?.ln() / number(base)?.ln(),
-        ("pow", [value, power]) => number(value)?.powf(number(power)?),
-        ("max" | "min", [first, rest @ ..]) => {
-            let pick = if name == "max" { f64::max } else { f64::min };
-            rest.iter().try_fold(number(first)?, |best, value| {
-                number(value).map(|value| pick(best, value))
-            })?
-        }
+    Ok(Some(match (name, arguments) {
+        ("tobool", [value]) => boolean(value)?.into(),
+        ("tonumber", [value]) => exact(value)?,
+        ("abs", [value]) => exact(&exact(value)?.to_string().trim_start_matches('-').into())?,
+        ("ceil" | "floor", [value]) => decimal::round(value, name == "ceil")?,
+        ("signum", [value]) => (decimal::compare(value, &0.into())? as i8).into(),
+        ("log", [value, base]) => of_number(number(value)?.ln() / number(base)?.ln())?,
+        ("pow", [value, power]) => of_number(number(value)?.powf(number(power)?))?,
+        ("max" | "min", [first, rest @ ..]) => exact(rest.iter().try_fold(first, |best, value| {
+            let order = decimal::compare(value, best);
+            order.map(|order| if order.is_gt() == (name == "max") { value } else { best })
+        })?)?,
         ("parseint", [text, base]) => {
             let base = u32::try_from(count(base)?).ok().filter(|base| (2..=36).contains(base));
-            let parsed = i64::from_str_radix(&string(text)?, base.ok_or("the base must be from 2 to 36")?);
-            return Ok(Some(parsed.map_err(|error| error.to_string())?.into()));
+            let parsed = i128::from_str_radix(&string(text)?, base.ok_or("the base must be from 2 to 36")?);
+            exact(&parsed.map_err(|error| error.to_string())?.to_string().into())?
         }
         _ => return Ok(None),
-    };
-    of_number(result).map(Some)
+    }))
 }
 
 /// A network in CIDR notation.

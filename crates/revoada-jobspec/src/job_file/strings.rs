@@ -4,7 +4,7 @@ use jiff::{SignedDuration, Timestamp, civil};
 use revoada_core::go_syntax::parse_duration_ns;
 use serde_json::Value;
 
-use super::values::{Computed, VALUE_BYTES_MIN, boolean, count, integer, list, number, room, string, weight};
+use super::values::{Computed, VALUE_BYTES_MIN, boolean, count, exact, integer, list, number, room, string, weight};
 
 /// The most memory of a compiled regular expression.
 pub(super) const REGEX_BYTES_MAX: usize = 16 << 10;
@@ -201,7 +201,9 @@ fn format_one(options: &str, verb: u8, value: &Value) -> Computed<String> {
         b's' => string(value)?.chars().take(precision.unwrap_or(usize::MAX)).collect(),
         b'q' => Value::from(string(value)?).to_string(),
         b't' => boolean(value)?.to_string(),
-        b'd' => integer(value)?.to_string(),
+        b'd' => Some(exact(value)?.to_string())
+            .filter(|digits| !digits.contains('.'))
+            .ok_or("%d needs a whole number")?,
         b'b' => format!("{:b}", count(value)?),
         b'o' => format!("{:o}", count(value)?),
         b'x' => format!("{:x}", count(value)?),

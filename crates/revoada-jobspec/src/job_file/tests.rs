@@ -66,10 +66,16 @@ job "web" {
 }
 "#;
 
+fn variable_file(text: &str) -> VariableFile {
+    let (name, text) = ("a.vars".to_owned(), text.to_owned());
+    VariableFile { name, text }
+}
+
 fn web(count: &str) -> Result<Value, InvalidJob> {
     let variables = JobFileVariables {
-        file: "count = 1\nports = { db = \"5432\" }".to_owned(),
+        files: vec![variable_file("count = 1\nports = { db = \"5432\" }")],
         flags: [("count".to_owned(), count.to_owned())].into(),
+        ..JobFileVariables::default()
     };
     parse_job_file(&format!("\u{feff}{}", WEB.replace('\n', "\r\n")), &variables)
 }
@@ -128,6 +134,10 @@ fn a_mistake_is_reported_with_its_line() {
             "locals {\n a = local.a\n}\njob \"j\" {}",
             "line 2: local.a refers to itself",
         ),
+        (
+            "job \"${var.name}\" {}",
+            "line 1, column 5: the label of a block cannot",
+        ),
         ("", "Missing job block"),
     ] {
         let problem = read(text).unwrap_err().problems.remove(0);
@@ -140,6 +150,11 @@ const EXPRESSIONS: &str = r#"[1 + 2 * 3, 7 / 2, -1 < 0 && !false ? "y" : "n", "5
     {for k, v in {b = 1, a = 1} : v => upper(k)...} => {"1":["A","B"]}
     [[{a = 1}, {a = 2}][*].a, [for i, v in ["x", "y"] : i if v != "x"]] => [[1,2],[1]]
     "%{ for v in [1, 2] ~} ${v}%{ if v == 1 },%{ endif } %{~ endfor }" => "1,2"
+    [1234567890123456789 + 1, 123456789012345678901 * 10, -123456789012345678901] => [1234567890123456790,1234567890123456789010,-123456789012345678901]
+    [1e21, 0.1 + 0.2, 1.50, 007, 1e-7, 0.12345678901234567890123] => [1000000000000000000000,0.3,1.5,7,0.0000001,0.12345678901234567890123]
+    [12345678901234567891 % 10, max(12345678901234567891, 1), floor(-1.5), ceil(1.5), abs(-2)] => [1,12345678901234567891,-2,2,2]
+    [format("%d", 12345678901234567890123), parseint("ffffffffffffffffff", 16)] => ["12345678901234567890123",4722366482869645213695]
+    [12345678901234567891 > 12345678901234567890, -2 < -1.5, 10 > 9.5, "a \n ${~ 1 ~} \n b"] => [true,true,true,"a1b"]
     [try({a = 1}.b, "none"), can([][0])] => ["none",false]
     format("%03d|%-3s|%.1f|%q|%v|%[1]x%%", 10, "a", 1.26, "b", [1]) => "010|a  |1.3|\"b\"|[1]|a%"
     formatlist("%s=%d", ["a", "b"], 1) => ["a=1","b=1"]
@@ -162,10 +177,111 @@ fn expressions_have_the_values_that_nomad_computes() {
     }
 }
 
+/// The expected texts are those that `nomad job run -output` prints.
 #[test]
-fn a_heredoc_loses_its_margin_inside_directives_too() {
-    let heredoc = "<<-END\n    a\n    %{~ for v in [1, 2] ~}\n      b ${v}\n    %{~ endfor ~}\n    c\n  END";
-    assert_eq!(computed(heredoc).unwrap(), r#""a\n  b 1\n  b 2\nc\n""#);
+fn a_heredoc_loses_the_margin_that_it_loses_in_nomad() {
+    for (written, expected) in [
+        ("server:\n  port: ${1}\n  host: a\n", "server:\n  port: 1\n  host: a\n"),
+        ("  if ${1}\n    start\ndone\n", "  if 1\n    start\ndone\n"),
+        ("    a\n${1} b\n", "    a\n1 b\n"),
+        ("    [main]\n  \n    a = ${1}\n", "[main]\n  \na = 1\n"),
+        (
+            "    a $${x} $$y %%{z}\n    %{ if true }\n   b\n    %{ endif }\n",
+            " a ${x} $$y %{z}\n \nb\n \n",
+        ),
+        (
+            "    a\n    %{ for v in [1, 2] ~}\n      b ${v}\n    %{ endfor ~}\n    c\n",
+            "a\n      b 1\n      b 2\n    c\n",
+        ),
+        (
+            "    a\n    %{~ for v in [1, 2] ~}\n      b ${v}\n    %{~ endfor ~}\n    c\n",
+            "    a\n      b 1\n      b 2\n    c\n",
+        ),
+        ("    a ${~ 1 ~} \n     b\n\t c\n", "  a1     b\nc\n"),
+    ] {
+        let text = computed(&format!("<<-END\n{written}  END")).unwrap();
+        assert_eq!(serde_json::from_str::<String>(&text).unwrap(), expected, "{written}");
+    }
+}
+
+#[test]
+fn a_calculation_that_would_lose_whole_digits_is_refused() {
+    for expression in [
+        "12345678901234567891 / 7",
+        "1e30 * 1e30",
+        "format(\"%f\", 12345678901234567891)",
+    ] {
+        assert!(
+            computed(expression).unwrap_err().problems[0].contains("too many digits"),
+            "{expression}"
+        );
+    }
+}
+
+#[test]
+fn flags_win_over_files_and_files_over_the_environment() {
+    let text = "variables {\n a = 0\n b = 0\n c = 0\n d = 0\n}\njob \"j\" {\n name = \"${var.a} ${var.b} ${var.c} ${var.d}\"\n}";
+    let variables = JobFileVariables {
+        environment: ["a", "b", "c", "d", "other"]
+            .map(|name| (name.to_owned(), "1".to_owned()))
+            .into(),
+        files: vec![
+            variable_file("b = 2\nc = 2\nd = 2"),
+            variable_file(r#"{"c": 3, "d": 3}"#),
+        ],
+        flags: [("d".to_owned(), "1234567890123456789".to_owned())].into(),
+        folders: None,
+    };
+    assert_eq!(
+        parse_job_file(text, &variables).unwrap()["Name"],
+        "1 2 3 1234567890123456789"
+    );
+}
+
+#[test]
+fn files_are_read_from_the_first_folder_that_has_them() {
+    let top = tempfile::tempdir().unwrap();
+    std::fs::create_dir_all(top.path().join("job/conf")).unwrap();
+    for (path, text) in [
+        ("a", "outer"),
+        ("job/a", "inner"),
+        ("job/conf/b.yml", "${b}"),
+        ("job/conf/c.txt", ""),
+    ] {
+        std::fs::write(top.path().join(path), text).unwrap();
+    }
+    let variables = JobFileVariables {
+        folders: Some(JobFileFolders {
+            bases: vec![top.path().to_owned(), top.path().join("job")],
+            home: Some(top.path().join("job").display().to_string()),
+        }),
+        ..JobFileVariables::default()
+    };
+    let name = |expression: &str| {
+        let job = parse_job_file(
+            &format!("job \"j\" {{\n name = jsonencode({expression})\n}}"),
+            &variables,
+        );
+        job.map(|job| job["Name"].as_str().unwrap().to_owned())
+    };
+    let read = r#"[file("a"), file("~/a"), file("conf/b.yml"), filebase64("a"), fileexists("none")]"#;
+    assert_eq!(name(read).unwrap(), r#"["outer","inner","${b}","b3V0ZXI=",false]"#);
+    let listed = r#"[fileset("job", "**/{a,*.yml}"), [for name, _ in fileset("conf", "?.t*") : name]]"#;
+    assert_eq!(name(listed).unwrap(), r#"[["a","conf/b.yml"],["c.txt"]]"#);
+    assert!(name(r#"file("/dev/zero")"#).unwrap_err().problems[0].contains("not a regular file"));
+}
+
+#[test]
+fn settings_without_an_effect_are_named() {
+    let text = "job \"j\" {\n vault_token = \"s\"\n group \"g\" {\n network { mbits = 10 }\n task \"t\" {\n driver = \"docker\"
+ config { image = \"i\" }\n template {\n data = \"a\"\n destination = \"a\"\n vault_grace = \"1s\"\n }\n }\n }\n}";
+    let warnings = admit_job(read(text).unwrap(), TARGET).unwrap().warnings;
+    let expected = [
+        "vault_token has no effect",
+        "Group \"g\": mbits of a network has no effect",
+        "Task \"t\": vault_grace has no effect",
+    ];
+    assert_eq!(warnings, expected);
 }
 
 #[test]

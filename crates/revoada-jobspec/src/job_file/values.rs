@@ -2,10 +2,14 @@
 
 use serde_json::{Map, Value};
 
+use super::decimal;
+
 /// The largest value of an expression, by [`weight`].
 pub(super) const VALUE_BYTES_MAX: usize = 4 << 20;
 /// The weight of a value without its text and its items.
 pub(super) const VALUE_BYTES_MIN: usize = 32;
+/// Floating point holds every whole number up to this one.
+const FLOAT_WHOLE_MAX: f64 = ((1_u64 << 53) - 1) as f64;
 /// The deepest nesting of a value.
 const VALUE_DEPTH_MAX: usize = 64;
 
@@ -28,6 +32,7 @@ pub(super) fn weight(value: &Value) -> usize {
             + match value {
                 _ if depth > VALUE_DEPTH_MAX => VALUE_BYTES_MAX,
                 Value::String(text) => text.len(),
+                Value::Number(number) => number.as_str().len(),
                 Value::Array(items) => items.iter().map(inner).sum(),
                 Value::Object(fields) => fields.iter().map(|(key, value)| key.len() + inner(value)).sum(),
                 _ => 0,
@@ -48,15 +53,22 @@ pub(super) fn string(value: &Value) -> Computed<String> {
     }
 }
 
+/// Converts a value to a number with all its digits.
+pub(super) fn exact(value: &Value) -> Computed {
+    let plain = string(value).ok().and_then(|text| decimal::plain(&text));
+    let number = plain.and_then(|text| text.parse().ok());
+    number.map(Value::Number).ok_or_else(|| required("a number"))
+}
+
+/// Converts a value to floating point, unless that would change its whole part.
 pub(super) fn number(value: &Value) -> Computed<f64> {
-    let number = value.as_f64().or_else(|| value.as_str()?.parse().ok());
-    number
-        .filter(|number| number.is_finite())
-        .ok_or_else(|| required("a number"))
+    let exact = exact(value)?;
+    let number = exact.as_f64().filter(|number| number.abs() <= FLOAT_WHOLE_MAX);
+    number.ok_or_else(|| format!("{exact} has too many digits for this calculation"))
 }
 
 pub(super) fn integer(value: &Value) -> Computed<i64> {
-    let whole = value.as_i64().or_else(|| of_number(number(value).ok()?).ok()?.as_i64());
+    let whole = exact(value).ok().and_then(|number| number.as_i64());
     whole.ok_or_else(|| required("a whole number"))
 }
 
@@ -83,8 +95,7 @@ pub(super) fn object(value: &Value) -> Computed<&Map<String, Value>> {
 pub(super) fn of_number(number: f64) -> Computed {
     match number {
         _ if !number.is_finite() => Err("the result is not a finite number".to_owned()),
-        _ if number.fract() == 0.0 && number.abs() < 9e18 => Ok((number as i64).into()),
-        _ => Ok(number.into()),
+        _ => exact(&number.to_string().into()),
     }
 }
 

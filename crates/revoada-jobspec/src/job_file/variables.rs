@@ -2,28 +2,31 @@
 
 use hcl::edit::expr::{Expression, ObjectKey};
 use hcl::edit::structure::{Block, Body};
-use revoada_scheduler::StringMap;
+use hcl::edit::visit_mut::VisitMut as _;
 use serde_json::{Map, Value};
 
 use super::evaluate::{JobFileEntry, JobFileScope};
-use super::values::{Computed, boolean, list, number, object, of_map, of_number, of_set, string};
-use super::{JobFileFault, JobFileResult, normalized, offset};
+use super::templates::TemplateTrimmer;
+use super::values::{Computed, boolean, exact, list, object, of_map, of_set, string};
+use super::{JobFileFault, JobFileResult, JobFileVariables, VariableFile, encodings, normalized, offset, parse};
 
-/// Evaluates the job of a file, with the values of a variable file and of flags.
-pub(super) fn evaluate_file(file: &Body, values: &Body, flags: &StringMap) -> JobFileResult<JobFileEntry> {
+/// Evaluates the job of a file.
+pub(super) fn evaluate_file(file: &Body, inputs: &JobFileVariables) -> JobFileResult<JobFileEntry> {
     if let Some(attribute) = file.attributes().next() {
         let message = format!("An argument named {:?} is not expected here", attribute.key.as_str());
         return Err(JobFileFault::new(offset(&attribute.key), message));
     }
-    if values.blocks().next().is_some() {
-        return Err("variable file: it has a block; write NAME = VALUE".to_owned().into());
+    let mut scope = JobFileScope::new(inputs.folders.as_ref());
+    let mut of_files = Map::new();
+    for values in &inputs.files {
+        let read = read_values(values, &mut scope);
+        of_files.extend(read.map_err(|problem| format!("{}: {problem}", values.name))?);
     }
-    let mut scope = JobFileScope::default();
-    let given = GivenVariables { values, flags };
+    let given = GivenVariables { inputs, of_files };
     for block in file.blocks() {
         declare(block, &given, &mut scope).map_err(|fault| fault.or_at(offset(&block.ident)))?;
     }
-    if let Some(name) = flags.keys().find(|name| !scope.variables.contains_key(*name)) {
+    if let Some(name) = inputs.flags.keys().find(|name| !scope.variables.contains_key(*name)) {
         return Err(format!("Undefined -var variable: the job file declares no variable {name:?}").into());
     }
     for variable in file.get_blocks("variable") {
@@ -48,8 +51,27 @@ pub(super) fn evaluate_file(file: &Body, values: &Body, flags: &StringMap) -> Jo
 
 /// The values that the caller gives.
 struct GivenVariables<'a> {
-    values: &'a Body,
-    flags: &'a StringMap,
+    inputs: &'a JobFileVariables,
+    of_files: Map<String, Value>,
+}
+
+fn read_values(file: &VariableFile, scope: &mut JobFileScope<'_>) -> Computed<Map<String, Value>> {
+    let text = normalized(&file.text)?;
+    if text.trim_start().starts_with('{') {
+        let values = serde_json::from_str(&text).map_err(|error| error.to_string())?;
+        return object(&encodings::ordered(values)?).cloned();
+    }
+    let (body, mut values) = (parse(&text)?, Map::new());
+    if body.blocks().next().is_some() {
+        return Err("it has a block; write NAME = VALUE".to_owned());
+    }
+    for attribute in body.attributes() {
+        let name = attribute.key.as_str();
+        let value = scope.value(&attribute.value);
+        let value = value.map_err(|fault| format!("Invalid value for variable {name:?}: {}", fault.message))?;
+        values.insert(name.to_owned(), value);
+    }
+    Ok(values)
 }
 
 fn declare<'a>(block: &'a Block, given: &GivenVariables<'_>, scope: &mut JobFileScope<'a>) -> JobFileResult<()> {
@@ -95,26 +117,34 @@ fn define(
 ) -> JobFileResult<()> {
     let invalid = |reason: String| JobFileFault::from(format!("Invalid value for variable {name:?}: {reason}"));
     let default = default.map(|default| scope.value(default)).transpose()?;
-    let value = match (given.flags.get(name), given.values.get_attribute(name)) {
+    let of_file = given.of_files.get(name);
+    let of_environment = given.inputs.environment.get(name).filter(|_| of_file.is_none());
+    let value = match (given.inputs.flags.get(name).or(of_environment), of_file) {
         (Some(flag), _) => {
             let is_collection = default
                 .as_ref()
                 .is_some_and(|default| default.is_array() || default.is_object());
             if kind.map_or(is_collection, |kind| kind.as_func_call().is_some()) {
-                let parsed = hcl::edit::parser::parse_expr(&normalized(flag).map_err(invalid)?);
-                let parsed = parsed.map_err(|error| invalid(error.message().to_owned()))?;
+                let text = normalized(flag).map_err(invalid)?;
+                let parsed = hcl::edit::parser::parse_expr(&text);
+                let mut parsed = parsed.map_err(|error| invalid(error.message().to_owned()))?;
+                TemplateTrimmer(&text).visit_expr_mut(&mut parsed);
                 scope.value(&parsed).map_err(|fault| invalid(fault.message))?
             } else {
                 // Without a type, the variable has that of its default.
                 match default.filter(|_| kind.is_none()) {
                     Some(Value::Bool(_)) => boolean(&flag.as_str().into()).map_err(invalid)?.into(),
-                    Some(Value::Number(_)) => number(&flag.as_str().into()).and_then(of_number).map_err(invalid)?,
+                    Some(Value::Number(_)) => exact(&flag.as_str().into()).map_err(invalid)?,
                     _ => flag.as_str().into(),
                 }
             }
         }
-        (None, Some(attribute)) => scope.value(&attribute.value).map_err(|fault| invalid(fault.message))?,
-        (None, None) => default.ok_or_else(|| format!("Unset variable {name:?}: give it a value or a default"))?,
+        (None, Some(value)) => value.clone(),
+        (None, None) => default.ok_or_else(|| {
+            format!(
+                "Unset variable {name:?}: pass --var {name}=VALUE or --var-file FILE, set NOMAD_VAR_{name}, or give it a default"
+            )
+        })?,
     };
     let value = kind
         .map_or_else(|| Ok(value.clone()), |kind| convert(&value, kind))
@@ -161,7 +191,7 @@ pub(super) fn convert(value: &Value, kind: &Expression) -> Computed {
         _ if value.is_null() => Value::Null,
         ("any", None) => value.clone(),
         ("string", None) => string(value)?.into(),
-        ("number", None) => of_number(number(value)?)?,
+        ("number", None) => exact(value)?,
         ("bool", None) => boolean(value)?.into(),
         ("list", Some(inner)) => items(inner)?.into(),
         ("set", Some(inner)) => of_set(items(inner)?),

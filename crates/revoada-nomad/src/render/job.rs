@@ -15,7 +15,8 @@ fn kept_fields(record: &JobRecord, version: &JobVersion) -> Value {
         true => version.indexes.modify.max(record.indexes.modify),
         false => version.indexes.modify,
     };
-    let waiting: Vec<&str> = record.waiting.values().map(String::as_str).collect();
+    let obstacle = version.job.periodic.as_ref().and_then(revoada_jobspec::launch_obstacle);
+    let waiting: Vec<&str> = record.waiting.values().chain(&obstacle).map(String::as_str).collect();
     object! {
         Stop: version.stop, Status: word_of(&record.status), StatusDescription: waiting.join("; "),
         SubmitTime: version.submit_ns, CreateIndex: record.indexes.create, ModifyIndex: modify_index,

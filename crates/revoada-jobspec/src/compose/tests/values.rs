@@ -232,8 +232,8 @@ fn a_service_in_the_network_of_another_is_a_sidecar_in_its_group() {
     let admitted = empty().admit(
         "services:
   app: {image: a, network_mode: 'service:vpn', depends_on: [vpn, db], restart: always}
-  tool: {image: t, network_mode: 'container:the-app'}
-  vpn: {image: v, ports: ['8080:80']}
+  tool: {image: t, network_mode: 'container:the-app', depends_on: {vpn: {condition: service_healthy}}}
+  vpn: {image: v, ports: ['8080:80'], healthcheck: {test: up}}
   db: {image: d}
   web: {image: w, depends_on: [app]}
 +++
@@ -247,6 +247,7 @@ services: {app: {container_name: the-app}}",
         ("app,the-app,tool", "db:started")
     );
     assert_eq!(admitted.job.group("web").unwrap().meta[META_DEPENDS_ON], "vpn:started");
+    assert_eq!(admitted.task("tool").meta[META_DEPENDS_ON], "vpn:healthy");
     let app = admitted.task("app");
     assert_eq!(
         (&*app.meta[META_RESTART], &*app.lifecycle.as_ref().unwrap().hook),

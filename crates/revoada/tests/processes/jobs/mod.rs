@@ -4,6 +4,7 @@ mod containers;
 mod daily;
 mod drains;
 mod exclusive;
+mod files;
 mod mistakes;
 mod nomad;
 pub mod rig;

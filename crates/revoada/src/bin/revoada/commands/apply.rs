@@ -21,6 +21,7 @@ use serde_json::{Value, json};
 
 use super::interruption::Interruption;
 use super::job::input::{ComposeArguments, PreparedJob};
+use super::job::job_variables::JobFileArguments;
 use super::job::submit;
 use super::job::work::{AppliedWork, ApplyStep};
 use super::{declare, files, kinds, target};
@@ -46,6 +47,7 @@ Examples:
   revoada apply -f web.yaml --if-revision 0    only if it does not exist yet
   revoada apply -f web.service      a unit file, if the backend is systemd
   revoada apply -f web.nomad.hcl    a job file, if the API or backend is Nomad
+  revoada apply -f web.nomad.hcl --var tag=1.2 --var-file prod.vars
   revoada apply -f compose.yaml     a Compose file, if the API is nomad
   revoada apply -f compose.yaml -f prod.yaml   one project, merged in order
   revoada apply -f compose.yaml --dry-run      the scheduler's plan
@@ -71,6 +73,8 @@ pub struct ApplyArguments {
     pub yes: bool,
     #[command(flatten)]
     pub compose: ComposeArguments,
+    #[command(flatten)]
+    pub variables: JobFileArguments,
 }
 
 pub async fn run(context: &CommandContext, arguments: &ApplyArguments) -> CommandOutcome {

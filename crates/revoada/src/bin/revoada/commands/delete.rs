@@ -10,6 +10,7 @@ use serde::Serialize;
 
 use super::job::api::{KIND, NamedJob};
 use super::job::input::{ComposeArguments, is_job_file, name_of_job_file};
+use super::job::job_variables::JobFileArguments;
 use super::job::runners::WorkRunners;
 use super::job::{documents, submit};
 use super::kinds::KindArgument;
@@ -50,6 +51,8 @@ pub struct DeleteArguments {
     pub yes: bool,
     #[command(flatten)]
     pub compose: ComposeArguments,
+    #[command(flatten)]
+    pub variables: JobFileArguments,
 }
 
 /// A resource or a job to delete.
@@ -188,8 +191,11 @@ async fn targets_in_files(
     arguments: &DeleteArguments,
 ) -> Result<Vec<DeletionTarget>, CliError> {
     let namespace = arguments.namespace.as_deref();
-    let files::InputDocuments { mut resources, compose } =
-        files::manifests(&arguments.files, namespace, &arguments.compose)?;
+    let files::InputDocuments {
+        mut resources,
+        compose,
+        job_folders,
+    } = files::manifests(&arguments.files, namespace, &arguments.compose)?;
     if let Some(warning) = arguments.compose.unused().filter(|_| compose.is_empty()) {
         context.out.warn(&warning);
     }
@@ -197,9 +203,15 @@ async fn targets_in_files(
     let has_jobs =
         (!compose.is_empty() || resources.iter().any(is_job_file)) && WorkRunners::of(context).await?.has_jobs();
     let mut targets = Vec::new();
-    for resource in resources {
+    // A misspelled variable could select another job.
+    let job_files: Vec<_> = resources.iter().filter(|one| is_job_file(one)).collect();
+    for warning in arguments.variables.check(&job_files)? {
+        context.out.warn(&printable(&warning));
+    }
+    for (position, resource) in resources.into_iter().enumerate() {
+        let folder = job_folders.get(&position).map(PathBuf::as_path);
         let job = (has_jobs && is_job_file(&resource))
-            .then(|| name_of_job_file(&resource))
+            .then(|| name_of_job_file(&resource, &arguments.variables, folder))
             .transpose()?;
         let target = resource.reference.into();
         targets.push(DeletionTarget {

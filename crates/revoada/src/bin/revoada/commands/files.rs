@@ -18,7 +18,7 @@ use revoada_jobspec::compose::is_compose_file;
 use serde_json::Value;
 
 use super::job::compose_document::ComposeDocument;
-use super::job::input::ComposeArguments;
+use super::job::input::{ComposeArguments, is_job_file};
 use super::recognize::{InputFile, foreign_yaml, is_in_folder, recognize};
 use crate::connect::CommandContext;
 use crate::failure::CliError;
@@ -105,6 +105,8 @@ pub struct InputDocuments {
     pub resources: Vec<Resource>,
     /// The Compose projects, each with the number of resources before it.
     pub compose: Vec<ComposeInputFile>,
+    /// The folder of each job file, by its position among the resources.
+    pub job_folders: BTreeMap<usize, PathBuf>,
 }
 
 /// Parses all documents of all files, in order, and those of the files in a folder by their names; none is returned
@@ -120,6 +122,7 @@ pub fn manifests(
     let InputDocuments {
         mut resources,
         mut compose,
+        mut job_folders,
     } = InputDocuments::default();
     for path in paths {
         let files = if path.is_dir() {
@@ -145,13 +148,20 @@ pub fn manifests(
                 }
             };
             for (resource, is_unit) in parsed {
+                if let Some(folder) = file.parent().filter(|_| is_job_file(&resource)) {
+                    job_folders.insert(resources.len(), folder.to_owned());
+                }
                 let given = namespace.filter(|_| !is_unit).unwrap_or_default();
                 let resource = resource.with_default_namespace(given);
                 resources.push(resource.map_err(|error| CliError::invalid(error.to_string()))?);
             }
         }
     }
-    Ok(InputDocuments { resources, compose })
+    Ok(InputDocuments {
+        resources,
+        compose,
+        job_folders,
+    })
 }
 
 /// Returns true if a file that holds no resources is a Compose file.

@@ -172,11 +172,15 @@ impl ComposeDocument {
         let translated = self.with_input(arguments, cluster, |input| {
             translate_compose(input, model).map_err(|invalid| cannot_run(&self.described(), invalid))
         })?;
-        Ok(PreparedJob {
-            secrets: translated.secrets,
-            warnings: [self.skipped_files(&model.variables), translated.warnings].concat(),
-            ..PreparedJob::new(translated.job, namespace, &self.described())?
-        })
+        let mut prepared = PreparedJob::new(translated.job, namespace, &self.described())?;
+        prepared.secrets = translated.secrets;
+        prepared.warnings = [
+            self.skipped_files(&model.variables),
+            translated.warnings,
+            prepared.warnings,
+        ]
+        .concat();
+        Ok(prepared)
     }
 
     /// Describes the files that `docker compose` would read without `-f`, and that are not among its own.

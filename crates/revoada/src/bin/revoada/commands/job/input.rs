@@ -1,15 +1,16 @@
 //! Makes jobs of the files that `apply` and `delete` read.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
-use revoada_core::resource::{Resource, hcl_blocks};
-use revoada_jobspec::{InvalidJob, JobFileVariables, JobTarget, admit_job, parse_job_file};
+use revoada_core::resource::Resource;
+use revoada_jobspec::{InvalidJob, JobTarget, admit_job, parse_job_file};
 use revoada_scheduler::{META_GROUP_NAMES, StringMap};
 use serde_json::{Value, json};
 
 use super::api::{KIND, NamedJob};
+use super::job_variables::JobFileArguments;
 use crate::failure::CliError;
 
 /// The options for Compose files.
@@ -49,7 +50,7 @@ pub struct PreparedJob {
     pub submission: Value,
     /// The items of the variables with its secrets, by path.
     pub secrets: BTreeMap<String, StringMap>,
-    /// Parts of its file that have no effect.
+    /// Parts of its file that have no effect, or that no node will take.
     pub warnings: Vec<String>,
 }
 
@@ -65,13 +66,13 @@ impl PreparedJob {
             region: region.as_deref().unwrap_or("global"),
             namespace: Some(&named.namespace),
         };
-        admit_job(job.clone(), target).map_err(|invalid| cannot_run(what, invalid))?;
+        let admitted = admit_job(job.clone(), target).map_err(|invalid| cannot_run(what, invalid))?;
         Ok(Self {
             named,
             job,
             submission: Value::Null,
             secrets: BTreeMap::new(),
-            warnings: Vec::new(),
+            warnings: revoada_agent::refusals_of_nodes(&admitted.job),
         })
     }
 
@@ -95,7 +96,11 @@ pub fn is_job_file(resource: &Resource) -> bool {
 }
 
 /// Reads the job of such a resource, and its `Submission`.
-fn job_of(resource: &Resource) -> Result<(Value, Value), CliError> {
+fn job_of(
+    resource: &Resource,
+    arguments: &JobFileArguments,
+    folder: Option<&Path>,
+) -> Result<(Value, Value), CliError> {
     let spec = &resource.content["spec"];
     let Some(source) = spec.as_str() else {
         let mut job = spec.get("Job").filter(|job| job.is_object()).unwrap_or(spec).clone();
@@ -104,33 +109,36 @@ fn job_of(resource: &Resource) -> Result<(Value, Value), CliError> {
         }
         return Ok((job, Value::Null));
     };
-    // As with the `nomad` command, NOMAD_VAR_NAME sets the variable NAME.
-    let blocks = hcl_blocks(source).unwrap_or_default();
-    let declared = blocks.iter().filter(|block| block.name == "variable");
-    let names = declared.filter_map(|block| block.labels.as_ref()?.first());
-    let given = names.filter_map(|name| Some(((*name).to_owned(), std::env::var(format!("NOMAD_VAR_{name}")).ok()?)));
-    let variables = JobFileVariables {
-        flags: given.collect(),
-        ..JobFileVariables::default()
-    };
+    let variables = arguments.inputs(source, folder)?;
     let job = parse_job_file(source, &variables).map_err(|invalid| cannot_run(&described(resource), invalid))?;
-    Ok((job, json!({"Source": source, "Format": "hcl2"})))
+    let texts: Vec<&str> = variables.files.iter().map(|file| file.text.as_str()).collect();
+    let submission =
+        json!({"Source": source, "Format": "hcl2", "Variables": texts.join("\n"), "VariableFlags": variables.flags});
+    Ok((job, submission))
 }
 
 fn described(resource: &Resource) -> String {
     format!("the job {:?}", resource.reference.name)
 }
 
-/// Validates the job of a job file.
-pub fn prepare_job_file(resource: &Resource) -> Result<PreparedJob, CliError> {
-    let (job, submission) = job_of(resource)?;
+/// Validates the job of a job file, which is in `folder`.
+pub fn prepare_job_file(
+    resource: &Resource,
+    arguments: &JobFileArguments,
+    folder: Option<&Path>,
+) -> Result<PreparedJob, CliError> {
+    let (job, submission) = job_of(resource, arguments, folder)?;
     let prepared = PreparedJob::new(job, Some(&resource.reference.namespace), &described(resource))?;
     Ok(PreparedJob { submission, ..prepared })
 }
 
 /// Returns the name of the job of a job file.
-pub fn name_of_job_file(resource: &Resource) -> Result<NamedJob, CliError> {
-    let (job, _) = job_of(resource)?;
+pub fn name_of_job_file(
+    resource: &Resource,
+    arguments: &JobFileArguments,
+    folder: Option<&Path>,
+) -> Result<NamedJob, CliError> {
+    let (job, _) = job_of(resource, arguments, folder)?;
     let own = |field: &str| job[field].as_str().filter(|own| !own.is_empty());
     let namespace = own("Namespace").or(Some(&resource.reference.namespace));
     Ok(NamedJob::new(own("ID").unwrap_or(&resource.reference.name), namespace))

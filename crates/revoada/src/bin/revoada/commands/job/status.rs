@@ -149,6 +149,9 @@ pub async fn run(context: &CommandContext, named: &NamedJob) -> CommandOutcome {
         .value(&status, || render(&status, &failed, context.out.device()))?;
     if job.has_launches() && !context.out.is_json() {
         note(documents::LAUNCHES);
+        if let Some(obstacle) = job.json()["StatusDescription"].as_str().filter(|text| !text.is_empty()) {
+            context.out.warn(&printable(obstacle));
+        }
     }
     Ok(CommandExit::Done)
 }

@@ -1,6 +1,7 @@
 //! Sorts the input of `apply` into resources and jobs, and finds the work that nothing runs.
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 
 use revoada::client::message::AppliedResource;
 use revoada_core::resource::Resource;
@@ -41,7 +42,15 @@ impl AppliedWork {
         documents: InputDocuments,
         arguments: &ApplyArguments,
     ) -> Result<Self, CliError> {
-        let InputDocuments { resources, compose } = documents;
+        let InputDocuments {
+            resources,
+            compose,
+            job_folders,
+        } = documents;
+        let job_files: Vec<&Resource> = resources.iter().filter(|one| is_job_file(one)).collect();
+        for warning in arguments.variables.check(&job_files)? {
+            context.out.warn(&printable(&warning));
+        }
         let mut work = Self::default();
         if compose.is_empty() && !resources.iter().any(is_work) {
             work.steps.push(ApplyStep::Resources(resources));
@@ -50,6 +59,11 @@ impl AppliedWork {
         let runners = WorkRunners::of(context).await?;
         if let Some(ComposeInputFile { document, .. }) = compose.first().filter(|_| !runners.has_jobs()) {
             return Err(document.unserved());
+        }
+        if arguments.variables.is_given() && !job_files.is_empty() && !runners.has_jobs() {
+            let message =
+                "--var and --var-file need a cluster that runs jobs itself, and this one only stores job files";
+            return Err(CliError::invalid(message).hint("give the variables defaults in the job file"));
         }
         refuse_shared_projects(&compose, arguments)?;
         for pod in resources
@@ -72,18 +86,20 @@ impl AppliedWork {
                 super::secret::fill_external(context, &mut job).await?;
                 work.steps.push(ApplyStep::Job(Box::new(job)));
             }
-            if let Some(resource) = resource {
-                work.add(resource, runners)?;
+            match resource {
+                Some(resource) if runners.has_jobs() && is_job_file(&resource) => {
+                    let folder = job_folders.get(&position).map(PathBuf::as_path);
+                    let job = prepare_job_file(&resource, &arguments.variables, folder)?;
+                    work.steps.push(ApplyStep::Job(Box::new(job)));
+                }
+                Some(resource) => work.add(resource, runners),
+                None => {}
             }
         }
         Ok(work)
     }
 
-    fn add(&mut self, resource: Resource, runners: WorkRunners) -> Result<(), CliError> {
-        if runners.has_jobs() && is_job_file(&resource) {
-            self.steps.push(ApplyStep::Job(Box::new(prepare_job_file(&resource)?)));
-            return Ok(());
-        }
+    fn add(&mut self, resource: Resource, runners: WorkRunners) {
         if runners.leave_idle(&resource) {
             self.idle
                 .insert((resource.reference.group.clone(), resource.reference.kind.clone()));
@@ -92,7 +108,6 @@ impl AppliedWork {
             Some(ApplyStep::Resources(resources)) => resources.push(resource),
             _ => self.steps.push(ApplyStep::Resources(vec![resource])),
         }
-        Ok(())
     }
 
     /// Returns true if nothing runs a stored resource, although it is work.
