@@ -12,7 +12,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use serde_json::Value;
 
-use super::encoding::decode_text;
+use super::encoding::{decode_text, with_yaml_line_ends};
 use super::format::hcl::HclResource;
 use super::format::json::ParsedPrefix;
 use super::format::yaml::ComparedYaml;
@@ -63,7 +63,7 @@ pub fn parse_documents_up_to(
 ) -> Result<Vec<Resource>, ManifestError> {
     let decoded = match bytes.starts_with(native::MAGIC) {
         true => Cow::Borrowed(bytes),
-        false => decode_text(bytes),
+        false => decode_input(bytes, format),
     };
     let bytes = &*decoded;
     let input = ManifestInput {
@@ -105,13 +105,23 @@ pub fn parse_documents_up_to(
     Ok(resources)
 }
 
+/// Decodes a text, and gives each line of YAML or JSON an end with a line feed. In HCL a lone carriage return may be content.
+fn decode_input(bytes: &[u8], format: Option<ResourceFormat>) -> Cow<'_, [u8]> {
+    let text = decode_text(bytes);
+    let keeps_lines = match format {
+        Some(format) => matches!(format, ResourceFormat::Hcl | ResourceFormat::Native),
+        None => std::str::from_utf8(&text).is_ok_and(looks_like_hcl),
+    };
+    if keeps_lines { text } else { with_yaml_line_ends(text) }
+}
+
 /// Parses a single document that is input.
 pub(super) fn parse_one(document: Bytes, format: ResourceFormat) -> Result<Resource, ManifestError> {
     if format == ResourceFormat::Native {
         let Resource { content, document, .. } = parse_stored(document, format)?;
         return fitted(content, format, document).map_err(|refusal| unplaced(UNNAMED, refusal));
     }
-    let document = match decode_text(&document) {
+    let document = match decode_input(&document, Some(format)) {
         Cow::Borrowed(_) => document,
         Cow::Owned(decoded) => decoded.into(),
     };

@@ -5,7 +5,7 @@
 
 use std::borrow::Cow;
 
-use memchr::memchr;
+use memchr::{memchr, memchr_iter};
 
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
@@ -41,6 +41,21 @@ pub fn decode_text(bytes: &[u8]) -> Cow<'_, [u8]> {
         }
         plain.extend_from_slice(rest);
         text = Cow::Owned(plain);
+    }
+    text
+}
+
+/// Replaces each carriage return that no line feed follows. In YAML it ends a line (YAML 1.2 §5.4), whatever the other lines
+/// end with, and in JSON it is white space.
+pub(super) fn with_yaml_line_ends(mut text: Cow<'_, [u8]>) -> Cow<'_, [u8]> {
+    let is_lone = |text: &[u8], at: usize| text[at] == b'\r' && text.get(at + 1) != Some(&b'\n');
+    if memchr_iter(b'\r', &text).any(|at| is_lone(&text, at)) {
+        let bytes = text.to_mut();
+        for at in 0..bytes.len() {
+            if is_lone(bytes, at) {
+                bytes[at] = b'\n';
+            }
+        }
     }
     text
 }

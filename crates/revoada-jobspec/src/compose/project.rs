@@ -29,8 +29,12 @@ pub fn given_name<'a>(input: ComposeInput<'a>, variables: &'a StringMap) -> Opti
 pub fn name(input: ComposeInput<'_>, variables: &StringMap) -> Result<String, String> {
     let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || matches!(c, '_' | '-');
     let normalized = |name: &str| {
-        let name: String = name.to_lowercase().matches(is_allowed).collect();
-        name.trim_start_matches(['_', '-']).to_owned()
+        let allowed: String = name.to_lowercase().matches(is_allowed).collect();
+        match allowed.trim_start_matches(['_', '-']) {
+            // The refusal shows what was written.
+            "" => name.to_owned(),
+            rest => rest.to_owned(),
+        }
     };
     let written = input.sources.iter().rev().find_map(ComposeSource::project_name);
     let name = match (given_name(input, variables), written) {

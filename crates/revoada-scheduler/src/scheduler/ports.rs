@@ -150,3 +150,38 @@ impl WorkState {
         (start..=last).chain(first..start).find(is_free).unwrap_or(start)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    #[test]
+    fn ports_collide_only_on_a_common_protocol_and_address() {
+        let port = |mut request: Value| {
+            request["Value"] = 53.into();
+            serde_json::from_value::<PortRequest>(request).unwrap().on("10.0.0.1")
+        };
+        let all = |protocol: &str| json!({"HostNetwork": "all", "Protocol": protocol});
+        for (one, other, collide) in [
+            (all("tcp"), all("udp"), false),
+            (all("udp"), json!({}), true),
+            (all("tcp"), json!({"HostIP": "::1"}), true),
+            (
+                json!({"HostNetwork": "loopback"}),
+                json!({"HostIP": "127.0.0.2"}),
+                false,
+            ),
+            (json!({}), json!({"HostIP": "10.0.0.1"}), true),
+            (json!({"HostIP": "0.0.0.0"}), json!({"HostIP": "::"}), false),
+        ] {
+            let (one, other) = (port(one), port(other));
+            assert_eq!(
+                [one.collides_with(&other), other.collides_with(&one)],
+                [collide; 2],
+                "{one:?} {other:?}"
+            );
+        }
+    }
+}

@@ -453,6 +453,24 @@ fn several_documents_in_one_input_keep_their_own_bytes() {
 }
 
 #[test]
+fn a_lone_carriage_return_ends_a_line_of_yaml_among_other_line_ends() {
+    let document = |name: &str, end: &str| format!("# note\nkind: A\nmetadata: {{name: {name}}}\n").replace('\n', end);
+    for (first, marker, second) in [
+        ("\r", "\r", "\n"),
+        ("\r", "\n", "\n"),
+        ("\n", "\r", "\r"),
+        ("\r", "\r", "\r\n"),
+    ] {
+        let text = format!("{}---{marker}{}", document("a", first), document("b", second));
+        for format in [None, Some(ResourceFormat::Yaml)] {
+            let resources = parse_documents(text.as_bytes(), format, "test").unwrap();
+            let names: Vec<&str> = resources.iter().map(|one| one.reference.name.as_str()).collect();
+            assert_eq!(names, ["a", "b"], "{text:?}");
+        }
+    }
+}
+
+#[test]
 fn a_list_expands_to_its_items() {
     let content = json!({"apiVersion": "v1", "kind": "List", "items": [
         {"kind": "A", "metadata": {"name": "a"}, "n": 1.50}, {"apiVersion": "apps/v1", "kind": "B", "metadata": {"name": "b"}},
