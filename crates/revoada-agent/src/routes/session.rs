@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, OptionFuture};
 use futures::stream::{BoxStream, SplitSink, SplitStream};
 use futures::{SinkExt as _, StreamExt as _};
 use rustix::pty::{self, OpenptFlags};
@@ -18,7 +18,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 use tokio::net::unix::pipe;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
@@ -38,6 +38,8 @@ const REASON_BYTES_MAX: usize = 123;
 const END_OF_INPUT: u8 = 4;
 /// Time between two heartbeats while no command runs. Only a write shows then that the client has left.
 const WAITING_HEARTBEAT: Duration = Duration::from_secs(1);
+/// Time for a container to exit after a signal. As process 1, a program without a handler ignores it.
+const STOP_TIME: Duration = Duration::from_secs(5);
 
 type ClientSink = SplitSink<WebSocketStream<DuplexStream>, Message>;
 type ClientMessages = SplitStream<WebSocketStream<DuplexStream>>;
@@ -223,20 +225,39 @@ async fn receive(messages: &mut ClientMessages) -> Result<Option<Value>, String>
     }
 }
 
-/// Passes on input, sizes and signals until the client leaves.
+async fn signal_container(container: &ContainerControl, name: &str) {
+    let mut line = container.signal.clone();
+    for word in &mut line.arguments {
+        *word = word.replace("{signal}", name);
+    }
+    // The container may have exited meanwhile.
+    drop(subprocess::output(&line).await);
+}
+
+/// Passes on input, sizes and signals until the client leaves. A container is killed [`STOP_TIME`] after a signal.
 async fn forward_input(
     messages: &mut ClientMessages,
     input: &mut Option<pipe::Sender>,
     tty: bool,
     container: Option<&ContainerControl>,
 ) -> Result<(), String> {
-    while let Some(message) = receive(messages).await? {
+    let mut kill_at = None;
+    loop {
+        let received = tokio::select! {
+            received = receive(messages) => received?,
+            Some(()) = OptionFuture::from(kill_at.map(sleep_until)) => {
+                if let Some(container) = container {
+                    signal_container(container, "SIGKILL").await;
+                }
+                kill_at = None;
+                continue;
+            }
+        };
+        let Some(message) = received else { break };
         if let Some(name) = message["signal"].as_str() {
             let Some(container) = container else { break };
-            let (mut line, name) = (container.signal.clone(), signals::parse(name)?.name);
-            (line.arguments.iter_mut()).for_each(|word| *word = word.replace("{signal}", &name));
-            // The container may have exited meanwhile.
-            drop(subprocess::output(&line).await);
+            signal_container(container, &signals::parse(name)?.name).await;
+            kill_at = Some(Instant::now() + STOP_TIME);
         }
         let Some(writer) = input.as_mut() else { continue };
         if let Ok(size) = TerminalSize::deserialize(&message["tty_size"]) {
@@ -283,7 +304,7 @@ async fn forward_output(
     // Only the time without output counts, since a slow client must get all of it.
     let (mut patience, mut late_bytes) = (OUTPUT_AFTER_EXIT, 0);
     while late_bytes < EXEC_BYTES_AFTER_EXIT_MAX && !patience.is_zero() {
-        let asked = tokio::time::Instant::now();
+        let asked = Instant::now();
         let Ok(Some((name, piece))) = timeout(patience, output.next()).await else {
             break;
         };

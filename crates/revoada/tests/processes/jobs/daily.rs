@@ -235,8 +235,8 @@ async fn one_off_commands_and_forwarded_ports_reach_a_service_with_an_external_s
     assert_eq!(succeeds(run("task", &of_ended).output().unwrap()), "sesame\nsesame\n");
     OnTerminal::follows_size_and_keys(run("db", SIZES)).await;
     OnTerminal::follows_size_and_keys(rig.command(0, &["exec", "shop", "db", "-it", "--", "sh", "-c", SIZES])).await;
-    for (signal, code) in [(Signal::TERM, Some(5)), (Signal::KILL, None)] {
-        let mut waiting = run("db", "trap 'exit 5' TERM; echo up; sleep 600 & wait");
+    for (signal, code) in [(Signal::TERM, Some(5)), (Signal::INT, Some(137)), (Signal::KILL, None)] {
+        let mut waiting = run("db", "trap 'exit 5' TERM; trap '' INT; echo up; sleep 600 & wait");
         let mut client = Running(waiting.stdout(Stdio::piped()).spawn().unwrap());
         assert_eq!(client.first_line(), "up\n");
         client.signal(signal);

@@ -29,8 +29,8 @@ use crate::terminal::{TerminalMode, TerminalSize};
 
 /// Silence after which the node counts as gone. It sends a heartbeat every 10 s.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
-/// Time for a one-off command to exit after a signal.
-const STOP_TIME: Duration = Duration::from_secs(5);
+/// The longest wait for the exit code of a one-off command after a signal. Its node kills it much sooner.
+const STOP_WAIT_MAX: Duration = Duration::from_secs(45);
 /// The signals that end a session, each with its name. The last one counts only with a terminal, so that `nohup` works.
 const STOP_SIGNALS: [(SignalKind, &str); 4] = [
     (SignalKind::interrupt(), "SIGINT"),
@@ -123,7 +123,7 @@ impl<'a> CommandSession<'a> {
             if self.forwards_signals && forward.try_send(name).is_ok() {
                 tokio::select! {
                     _ = next_of(&mut stops) => {}
-                    () = sleep(STOP_TIME) => {}
+                    () = sleep(STOP_WAIT_MAX) => {}
                 }
             }
         };
