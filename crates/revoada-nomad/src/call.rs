@@ -40,8 +40,8 @@ pub(crate) struct NomadServer {
     pub _transfer_task: AbortOnDropHandle<()>,
     pub requests: Arc<Semaphore>,
     pub workers: Arc<Semaphore>,
-    /// Commands that submit a version share this lock. A caller without host access takes it alone while it looks at the
-    /// stored versions and changes something, so that no version with host options arrives between the two.
+    /// Submissions and the commands of administrators share this lock. Any other command takes it alone from the check of
+    /// the stored versions to its commit, so that no version with host options arrives between the two.
     pub versions: RwLock<()>,
 }
 
@@ -160,25 +160,6 @@ impl NomadCall {
         self.require(needed).await
     }
 
-    /// Returns an error that names `options`, unless there are none or the caller has host access in the job's namespace.
-    pub async fn require_host_access(&self, job: &NamespacedName, options: &[String]) -> Result<(), NomadRefusal> {
-        if options.is_empty() {
-            return Ok(());
-        }
-        let needed = NomadPermission::host_access(&job.namespace);
-        match self.require(needed.clone()).await {
-            Err(refusal) if refusal.kind == ErrorKind::Denied => Err(NomadRefusal::denied(format_args!(
-                "the job {:?} accesses the host of its node ({}), and {:?} may not {}; the role admin includes that \
-                 permission",
-                job.name,
-                options.join("; "),
-                self.caller.user(),
-                needed.request(),
-            ))),
-            checked => checked.map(drop),
-        }
-    }
-
     pub async fn fields(&self, body: Body) -> Result<RequestFields, NomadRefusal> {
         match read_body(body, BODY_BYTES_MAX).await? {
             bytes if bytes.len() <= BODY_BYTES_INLINE_MAX => RequestFields::parse(&bytes),
@@ -189,7 +170,9 @@ impl NomadCall {
         }
     }
 
+    /// Executes a command for the caller, unless it needs host access that the caller lacks.
     pub async fn execute(&self, command: WorkCommand) -> Result<WorkOutcome, NomadRefusal> {
+        let _versions = Box::pin(self.guard_host_access(&command)).await?;
         self.recorded(self.cluster().execute(command)).await
     }
 

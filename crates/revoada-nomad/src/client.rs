@@ -60,6 +60,12 @@ impl<'a> AgentRoute<'a> {
             audited,
         })
     }
+
+    /// Returns true unless it only reads, or deletes the files of an allocation that has ended. A signal counts, because a
+    /// task restarts after it.
+    fn acts_on_tasks(self) -> bool {
+        !self.verb.reads() && self.audited != Some("collect-garbage")
+    }
 }
 
 /// The node that a request goes to, and the permissions that the caller has to keep.
@@ -94,13 +100,8 @@ async fn authorize_allocation(
     call.change = route.audited.map(|verb| allocations::audited(verb, allocation));
     let mut needed = vec![NomadPermission::on_job(route.verb, route.resource, &allocation.job)];
     call.require_all(&needed).await?;
-    if route.resource == JOB_EXEC {
-        let options = match state.version_of(allocation) {
-            Some(version) => revoada_jobspec::host_options(&version.job),
-            None => vec!["the job was purged, so its options are unknown".to_owned()],
-        };
-        call.require_host_access(&allocation.job, &options).await?;
-        needed.extend((!options.is_empty()).then(|| NomadPermission::host_access(&allocation.job.namespace)));
+    if route.acts_on_tasks() {
+        needed.extend(call.guard_host_access_to(&state, allocation).await?);
     }
     let removed = || NomadRefusal::not_found(format_args!("Unknown node {:?}: it was removed", allocation.node_name));
     Ok(AgentTarget {

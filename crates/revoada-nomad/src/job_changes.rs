@@ -3,8 +3,7 @@
 use axum::body::Body;
 use base64::Engine as _;
 use revoada_core::access::AccessVerb;
-use revoada_jobspec::host_options;
-use revoada_scheduler::{JobSpec, JobVersion, NamespacedName, WorkCommand, WorkId, WorkNode, WorkOutcome, WorkState};
+use revoada_scheduler::{NamespacedName, WorkCommand, WorkId, WorkNode, WorkOutcome, WorkState};
 use serde_json::Value;
 
 use crate::call::{AuditedChange, NomadAnswer, NomadCall};
@@ -41,35 +40,6 @@ impl NomadCall {
         }
     }
 
-    /// Returns an error unless the version exists and the caller may run it.
-    async fn require_version(&self, job: &NamespacedName, number: u64) -> Result<(), NomadRefusal> {
-        let state = self.newest().await?;
-        let version = state.get::<JobVersion>(&(job.clone(), number)).ok_or_else(|| {
-            NomadRefusal::not_found(format_args!(
-                "job {:?} in namespace {:?} at version {number} not found",
-                job.name, job.namespace
-            ))
-        })?;
-        self.require_host_access(job, &host_options(&version.job)).await
-    }
-
-    /// Returns an error unless the caller may run the version to which a failed deployment of `next` would revert.
-    pub(crate) async fn require_fallback(&self, job: &NamespacedName, next: &JobSpec) -> Result<(), NomadRefusal> {
-        let mut updates = next.task_groups.iter().filter_map(|group| group.update.as_ref());
-        if !updates.any(|update| update.auto_revert) {
-            return Ok(());
-        }
-        let state = self.newest().await?;
-        let stable = state.versions_of(job).rfind(|version| version.stable && !version.stop);
-        let options = stable.map(|version| host_options(&version.job)).unwrap_or_default();
-        self.require_host_access(job, &options).await.map_err(|mut refusal| {
-            refusal
-                .text
-                .push_str(". That is its last stable version, which auto_revert would run again");
-            refusal
-        })
-    }
-
     async fn execute_as_registration(&self, command: WorkCommand) -> NomadAnswer {
         let outcome = self.execute(command).await?;
         self.written(&outcome, registration_fields(&outcome))
@@ -98,11 +68,6 @@ pub(crate) async fn revert(call: &mut NomadCall, body: Body, id: &str) -> NomadA
     let job = call.authorize_update("revert", id).await?;
     let mut fields = call.fields_about(&job, body).await?;
     let version = fields.number("JobVersion")?.unwrap_or(0);
-    let _versions = call.server.versions.write().await;
-    call.require_version(&job, version).await?;
-    if let Some(next) = call.newest().await?.get::<JobVersion>(&(job.clone(), version)) {
-        call.require_fallback(&job, &next.job).await?;
-    }
     let command = WorkCommand::Revert {
         job,
         version,
@@ -116,16 +81,6 @@ pub(crate) async fn set_stable(call: &mut NomadCall, body: Body, id: &str) -> No
     let job = call.authorize_update("mark-stable", id).await?;
     let mut fields = call.fields_about(&job, body).await?;
     let (version, stable) = (fields.number("JobVersion")?.unwrap_or(0), fields.flag("Stable")?);
-    // A failed deployment goes back to the last stable version, so either mark can choose one with host options.
-    let _versions = call.server.versions.write().await;
-    call.require_version(&job, version).await?;
-    if !stable {
-        let state = call.newest().await?;
-        let mut others = state.versions_of(&job).rev();
-        if let Some(next) = others.find(|other| other.stable && !other.stop && other.version != version) {
-            call.require_host_access(&job, &host_options(&next.job)).await?;
-        }
-    }
     call.execute_as_registration(WorkCommand::SetStable { job, version, stable })
         .await
 }
@@ -141,7 +96,7 @@ pub(crate) async fn evaluate(call: &mut NomadCall, body: Body, id: &str) -> Noma
 pub(crate) async fn scale(call: &mut NomadCall, body: Body, id: &str) -> NomadAnswer {
     let job = call.key_to_change(id)?;
     let needed = NomadPermission::on_job(AccessVerb::Update, JOB_SCALE, &job);
-    let standing = call.authorize(AuditedChange::of_job("scale", &job), needed).await?;
+    call.authorize(AuditedChange::of_job("scale", &job), needed).await?;
     let mut fields = call.fields_about(&job, body).await?;
     let mut target = fields.object("Target")?.unwrap_or_default();
     if !["", id].contains(&&*target.text("Job")?) {
@@ -151,19 +106,6 @@ pub(crate) async fn scale(call: &mut NomadCall, body: Body, id: &str) -> NomadAn
     let count = match fields.signed_number("Count")? {
         Some(..0) => return Err(NomadRefusal::bad_request("scaling action count can't be negative")),
         count => count.map(|count| u32::try_from(count).unwrap_or(u32::MAX)),
-    };
-
-    let _versions = match NomadPermission::host_access(&job.namespace).is_granted(&standing) {
-        true => None,
-        false => {
-            let versions = call.server.versions.write().await;
-            let state = call.newest().await?;
-            let version = state.newest_version(&job).ok_or_else(NomadRefusal::job_not_found)?;
-            if version.job.group(&group).is_some_and(|now| count > Some(now.count)) {
-                call.require_host_access(&job, &host_options(&version.job)).await?;
-            }
-            Some(versions)
-        }
     };
     let command = WorkCommand::Scale {
         job,
@@ -180,23 +122,12 @@ pub(crate) async fn scale(call: &mut NomadCall, body: Body, id: &str) -> NomadAn
 pub(crate) async fn dispatch(call: &mut NomadCall, body: Body, id: &str) -> NomadAnswer {
     let job = call.key_to_change(id)?;
     let needed = NomadPermission::on_job(AccessVerb::Create, JOB_DISPATCH, &job);
-    let standing = call.authorize(AuditedChange::of_job("dispatch", &job), needed).await?;
+    call.authorize(AuditedChange::of_job("dispatch", &job), needed).await?;
     let mut fields = call.fields_about(&job, body).await?;
     let payload = fields.text("Payload")?;
     if base64::engine::general_purpose::STANDARD.decode(&payload).is_err() {
         return Err(NomadRefusal::bad_request("the field Payload must be in base64"));
     }
-    // The parameters end up in its command lines and its environment.
-    let _versions = match NomadPermission::host_access(&job.namespace).is_granted(&standing) {
-        true => None,
-        false => {
-            let versions = call.server.versions.write().await;
-            if let Some(version) = call.newest().await?.newest_version(&job) {
-                call.require_host_access(&job, &host_options(&version.job)).await?;
-            }
-            Some(versions)
-        }
-    };
     let command = WorkCommand::Dispatch {
         job,
         payload,

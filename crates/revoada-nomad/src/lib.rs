@@ -19,6 +19,7 @@ mod deployments;
 mod event_stream;
 mod events;
 mod filter;
+mod host_access;
 mod job_changes;
 mod jobs;
 mod limits;

@@ -30,7 +30,6 @@ struct SubmittedJob {
     /// The job's key; if it is not valid, the key that it asks for.
     key: NamespacedName,
     admitted: Result<AdmittedJob, InvalidJob>,
-    host_options: Vec<String>,
     /// The request's other fields.
     fields: RequestFields,
 }
@@ -66,13 +65,7 @@ impl SubmittedJob {
             let warning = "the field Stop is ignored: a job that is submitted runs, and `nomad job stop` stops it";
             admitted.warnings.push(warning.to_owned());
         }
-        let host_options = admitted.as_ref().map(|valid| revoada_jobspec::host_options(&valid.job));
-        Ok(Self {
-            key,
-            host_options: host_options.unwrap_or_default(),
-            admitted,
-            fields,
-        })
+        Ok(Self { key, admitted, fields })
     }
 }
 
@@ -136,7 +129,6 @@ pub(crate) async fn register(call: &mut NomadCall, body: Body, path_id: Option<&
     let needed = NomadPermission::on_job(verb, JOBS, &key);
     let standing = call.authorize(AuditedChange::of_job(verb.name(), &key), needed).await?;
     let AdmittedJob { job, mut warnings } = submitted.admitted?;
-    call.require_host_access(&key, &submitted.host_options).await?;
     require_pool(&before, &job)?;
     let create_namespace = fields.flag("CreateNamespace")? && before.get::<JobNamespace>(&key.namespace).is_none();
     if create_namespace {
@@ -169,8 +161,6 @@ pub(crate) async fn register(call: &mut NomadCall, body: Body, path_id: Option<&
         resource: None,
         author: call.caller.user().to_string(),
     };
-    let _versions = call.server.versions.read().await;
-    call.require_fallback(&key, &registration.job).await?;
     let outcome = call.execute(WorkCommand::Register(registration)).await?;
     if was_unbound && binds(&call.committed()) == Some(true) {
         warnings.push(IMAGE_VOLUMES_BIND.to_owned());

@@ -3,11 +3,13 @@
 use std::sync::Arc;
 
 use axum::http::StatusCode;
+use revoada_scheduler::{Allocation, AllocationState, ClientStatus, WorkCommand};
 use revoada_store::access::testing;
 use revoada_store::audit::AuditLog;
 use serde_json::json;
 
 use super::cluster::{Fixture, NODE, job, next_line};
+use crate::JobsCluster as _;
 
 const ITEMS: &str = r#"{"Items":{"password":"hunter2"}}"#;
 
@@ -96,7 +98,31 @@ async fn every_way_to_run_something_on_the_host_needs_host_access() {
     let reverting = json!({"Job": reverting}).to_string();
     let [exec, run, forward] =
         ["exec", "run", "port-forward"].map(|verb| format!("GET /v1/client/allocation/{id}/{verb}"));
+    let [restart, signal] = ["restart", "signal"].map(|verb| format!("PUT /v1/client/allocation/{id}/{verb}"));
+    let stop = format!("PUT /v1/allocation/{id}/stop");
+    let mut nightly = job("nightly", "raw_exec");
+    (nightly["Type"], nightly["Periodic"]) = ("batch".into(), json!({"Specs": ["@daily"]}));
+    nightly["TaskGroups"][0]["Update"].take();
+    api.register(&api.root, nightly).await.json();
+    let mut rolling = job("rolling", "raw_exec");
+    rolling["TaskGroups"][0]["Update"].take();
+    api.run(rolling).await;
+    let deployment = api.get("GET /v1/job/rolling/deployment").await["ID"].clone();
+    let [promote, pause, health] = ["promote", "pause", "allocation-health"]
+        .map(|action| format!("PUT /v1/deployment/{action}/{}", deployment.as_str().unwrap()));
     let denied = [
+        ("PUT /v1/job/nightly/periodic/force", ""),
+        (
+            "PUT /v1/job/host/evaluate",
+            r#"{"EvalOptions":{"ForceReschedule":true}}"#,
+        ),
+        ("PUT /v1/job/host/release-data", "{}"),
+        (&restart, "{}"),
+        (&signal, "{}"),
+        (&stop, ""),
+        (&promote, r#"{"All":true}"#),
+        (&pause, r#"{"Pause":false}"#),
+        (&health, "{}"),
         ("PUT /v1/jobs", &*register),
         ("PUT /v1/job/former/revert", r#"{"JobVersion":0}"#),
         ("PUT /v1/job/former/stable", stable),
@@ -120,12 +146,43 @@ async fn every_way_to_run_something_on_the_host_needs_host_access() {
     }
     let allowed = [
         ("PUT /v1/job/new/plan", &*register),
+        ("PUT /v1/job/host/evaluate", "{}"),
+        (&pause, r#"{"Pause":true}"#),
         ("PUT /v1/var/nomad/jobs/hostel", ITEMS),
         ("PUT /v1/job/host/scale", r#"{"Count":0,"Target":{"Group":"g"}}"#),
     ];
     for (request, body) in allowed {
         api.ask(&editor, request, body).await.json();
     }
+}
+
+#[tokio::test]
+async fn scaling_down_needs_host_access_if_it_would_run_a_finished_task_again() {
+    let api = Fixture::start().await;
+    let editor = api.user("editor", "edit", "").await;
+    let mut batch = job("once", "raw_exec");
+    batch["Type"] = "batch".into();
+    (batch["TaskGroups"][0]["Count"], batch["TaskGroups"][0]["Update"]) = (3.into(), json!(null));
+    api.run(batch).await;
+    let scale = async |count: u32| {
+        let body = json!({"Count": count, "Target": {"Group": "g"}}).to_string();
+        api.ask(&editor, "PUT /v1/job/once/scale", &body).await.status
+    };
+    assert_eq!(scale(2).await, StatusCode::OK);
+    let finished = AllocationState {
+        status: ClientStatus::Complete,
+        ..AllocationState::default()
+    };
+    let state = api.cluster.newest().await.unwrap();
+    let states = state
+        .all::<Allocation>()
+        .map(|one| (one.id, finished.clone()))
+        .collect();
+    api.cluster.apply(WorkCommand::Report { node: NODE, states }).unwrap();
+    assert_eq!(
+        [scale(1).await, scale(0).await],
+        [StatusCode::FORBIDDEN, StatusCode::OK]
+    );
 }
 
 #[tokio::test]
