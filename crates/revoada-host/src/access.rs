@@ -1,7 +1,8 @@
 //! The access control of a node.
 
-use std::io;
-use std::path::PathBuf;
+use std::fs::File;
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -10,7 +11,7 @@ use revoada_mesh::consensus::Consensus;
 use revoada_mesh::keyspace::{EntropySource, RaftKeyspace, WallClock};
 use revoada_net::durable_file::{self, FileReaders};
 use revoada_node::api_token::ApiTokenInForce;
-use revoada_store::access::{AccessControl, AccessSurroundings};
+use revoada_store::access::{AccessControl, AccessFileWrite, AccessSurroundings};
 
 use crate::options::NodeOptions;
 
@@ -62,11 +63,19 @@ impl AccessSurroundings for NodeAccess {
         self.consensus.read(|state| state.feature_level())
     }
 
-    async fn remember(&self, records: Vec<u8>) {
+    async fn remember(&self, write: AccessFileWrite) -> io::Result<()> {
         let file = self.file.clone();
-        let written = tokio::task::spawn_blocking(move || durable_file::write(&file, &records, FileReaders::Owner));
-        if let Err(error) = written.await.unwrap_or_else(|error| Err(io::Error::other(error))) {
-            tracing::warn!(path = %self.file.display(), %error, "cannot store the users and roles");
-        }
+        let written = tokio::task::spawn_blocking(move || match write {
+            AccessFileWrite::Replace(bytes) => durable_file::write(&file, &bytes, FileReaders::Owner),
+            AccessFileWrite::Append(bytes) => append_durably(&file, &bytes),
+        });
+        let named = |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", self.file.display()));
+        written.await?.map_err(named)
     }
+}
+
+fn append_durably(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let mut file = File::options().append(true).open(path)?;
+    file.write_all(bytes)?;
+    file.sync_data()
 }

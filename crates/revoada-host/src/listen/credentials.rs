@@ -182,7 +182,9 @@ mod tests {
             FeatureLevel::NEWEST
         }
 
-        async fn remember(&self, _: Vec<u8>) {}
+        async fn remember(&self, _: revoada_store::access::AccessFileWrite) -> io::Result<()> {
+            Ok(())
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -22,6 +22,7 @@ use revoada_core::{Digest, FeatureLevel};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::journal::{self, AccessFileWrite, AccessJournal};
 use super::recording::AccessRecording;
 use super::state::{AccessGeneration, AccessRecords, AccessState};
 use crate::keyspace::{Consistency, Keyspace, KeyspaceError};
@@ -42,7 +43,7 @@ pub trait AccessSurroundings: Send + Sync {
     fn feature_level(&self) -> FeatureLevel;
 
     /// Stores the objects durably. Without them, a node that restarts without a majority would accept a revoked token.
-    async fn remember(&self, records: Vec<u8>);
+    async fn remember(&self, write: AccessFileWrite) -> io::Result<()>;
 }
 
 /// The times of confirmations, each taken when it began.
@@ -72,14 +73,13 @@ struct SharedAccessControl {
 }
 
 impl AccessControl {
-    /// Makes the access control of the cluster's own keyspace. `remembered` is what [`AccessSurroundings::remember`]
-    /// stored last.
+    /// Makes the access control of the cluster's own keyspace. `remembered` is the file that
+    /// [`AccessSurroundings::remember`] has written.
     pub fn new(keyspace: Arc<dyn Keyspace>, node: Arc<dyn AccessSurroundings>, remembered: Option<&[u8]>) -> Self {
-        let records = remembered.and_then(|bytes| {
-            let read = cbor4ii::serde::from_slice(bytes);
-            read.inspect_err(|error| tracing::warn!(%error, "cannot read the cached users"))
-                .ok()
-        });
+        let records = remembered.and_then(journal::read);
+        if remembered.is_some() && records.is_none() {
+            tracing::warn!("cannot read the cached users: their file is damaged");
+        }
         let state = AccessState::read(records.unwrap_or_default(), &AccessState::default());
         Self(Arc::new(SharedAccessControl {
             keyspace,
@@ -278,7 +278,7 @@ impl AccessControl {
     /// Remembers each state, and wakes the open streams. It confirms the state while the cluster has users, so that an idle
     /// node knows since when it has no majority. It never returns.
     pub async fn keep(self) {
-        let mut remembered = self.0.state.borrow().generation;
+        let (mut remembered, mut journal) = (Arc::clone(&self.0.state.borrow()), AccessJournal::default());
         let (mut states, mut seen, started) = (self.0.state.subscribe(), None, Instant::now());
         loop {
             let mut state = self.at_hand();
@@ -300,11 +300,15 @@ impl AccessControl {
             if std::mem::replace(&mut seen, now) != now {
                 self.0.recheck_signal.send_replace(());
             }
-            if state.generation != remembered
-                && let Ok(records) = cbor4ii::serde::to_vec(Vec::new(), &state.records)
-            {
-                self.0.node.remember(records).await;
-                remembered = state.generation;
+            if state.generation != remembered.generation {
+                let write = journal.next_write(&remembered.records, &state.records, self.0.node.feature_level());
+                if let Some(write) = write
+                    && let Err(error) = self.0.node.remember(write).await
+                {
+                    tracing::warn!(%error, "cannot store the users and roles");
+                    journal = AccessJournal::default();
+                }
+                remembered = state;
             }
             drop(tokio::time::timeout(ACCESS_CONFIRMED_FOR, states.changed()).await);
         }

@@ -9,8 +9,8 @@ use revoada_core::access::{AccessKind, AccessObject, AccessSubject, BindingSpec,
 use revoada_core::{Digest, FeatureLevel};
 
 use super::{
-    AccessControl, AccessSurroundings, AccessWrite, AuthenticatedCaller, CallerApi, CallerBackends, Credential,
-    PlannedAccessChange,
+    AccessControl, AccessFileWrite, AccessSurroundings, AccessWrite, AuthenticatedCaller, CallerApi, CallerBackends,
+    Credential, PlannedAccessChange,
 };
 use crate::audit::AuditTrail;
 use crate::backend::StoreBackend;
@@ -55,7 +55,9 @@ impl AccessSurroundings for TestNode {
         FeatureLevel::NEWEST
     }
 
-    async fn remember(&self, _: Vec<u8>) {}
+    async fn remember(&self, _: AccessFileWrite) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// A backend that records nothing.

@@ -1,6 +1,7 @@
 //! Revocations reach every node, and a node without a majority stops trusting what it knows.
 
 use std::process::Command;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::StreamExt as _;
@@ -8,6 +9,9 @@ use revoada::client::message::{ApplyDocuments, DeleteResource, Document, ListRes
 use revoada::client::{Client, ClientError, ClientOptions, Endpoint, FramedClient};
 use revoada::core::error::ErrorKind;
 use revoada::core::limits::ACCESS_UNCONFIRMED_MAX;
+use revoada_store::MemoryKeyspace;
+use revoada_store::access::AccessControl;
+use revoada_store::access::testing::TestNode;
 use revoada_store::admin::ClusterStatus;
 
 use crate::support::{PATIENCE, TestCluster, config_map, patient, program, until};
@@ -149,10 +153,17 @@ async fn a_removed_user_is_refused_everywhere_within_a_second_and_a_minority_ser
 
     let file = cluster.nodes[left_out].config.folder.join("access.cbor");
     until("the worker has stored the removal", PATIENCE, async || {
-        let stored = String::from_utf8_lossy(&std::fs::read(&file).unwrap_or_default()).into_owned();
-        (stored.contains("name: bo") && !stored.contains("name: ana"))
+        let stored = std::fs::read(&file).unwrap_or_default();
+        let restarted = AccessControl::new(
+            Arc::new(MemoryKeyspace::new()),
+            Arc::new(TestNode::default()),
+            Some(&stored),
+        );
+        let state = restarted.at_hand();
+        let policy = state.policy();
+        (policy.has_user("bo") && !policy.has_user("ana"))
             .then_some(())
-            .ok_or(stored)
+            .ok_or(policy.users().join(" "))
     })
     .await;
     let (bo, operator) = (client(&cluster, leader, "bo"), client(&cluster, leader, &cluster.token));

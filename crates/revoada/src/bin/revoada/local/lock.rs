@@ -1,5 +1,10 @@
 //! One `up` at a time in one folder.
 
+use std::fs::{File, Permissions};
+use std::io;
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::path::Path;
+
 use revoada_core::error::ErrorKind;
 use revoada_store::locked_file::{LockRefusal, LockedFile};
 
@@ -16,8 +21,9 @@ impl UpLock {
     /// Takes the lock; the error names the process that has it.
     pub fn take(folder: &LocalClusterFolder) -> Result<Self, CliError> {
         let path = folder.lock();
-        let failed = |error: &std::io::Error| CliError::file(format!("cannot lock {}", path.display()), error);
-        let file = LockedFile::open(&path).map_err(|refusal| match refusal {
+        let failed = |error: &io::Error| CliError::file(format!("cannot lock {}", path.display()), error);
+        let file = open_privately(&path).map_err(|error| failed(&error))?;
+        let file = LockedFile::take(file).map_err(|refusal| match refusal {
             LockRefusal::Held { owner } => {
                 let holder = match owner.as_str() {
                     "" => String::new(),
@@ -40,6 +46,16 @@ impl UpLock {
     }
 }
 
+/// Opens a file that only its owner can open: whoever can read a file can also hold its lock (flock(2)).
+fn open_privately(path: &Path) -> io::Result<File> {
+    let mut options = File::options();
+    options.read(true).write(true).create(true).truncate(false).mode(0o600);
+    let file = options.open(path)?;
+    // Earlier versions created it for all to read. Some file systems have no modes, and `up` works there too.
+    drop(file.set_permissions(Permissions::from_mode(0o600)));
+    Ok(file)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -57,5 +73,16 @@ mod tests {
         );
         drop(held);
         UpLock::take(&folder).unwrap();
+    }
+
+    #[test]
+    fn only_the_owner_can_open_the_lock_even_if_an_earlier_version_created_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let folder = LocalClusterFolder::new(dir.path()).unwrap();
+        for _ in ["a new file", "a file for all to read"] {
+            UpLock::take(&folder).unwrap();
+            assert_eq!(folder.lock().metadata().unwrap().permissions().mode() & 0o777, 0o600);
+            std::fs::set_permissions(folder.lock(), Permissions::from_mode(0o644)).unwrap();
+        }
     }
 }
