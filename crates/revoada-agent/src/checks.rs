@@ -3,7 +3,10 @@
 //! A check runs as soon as its task does, and again after short pauses until it first passes, so that a deployment does not
 //! wait a whole interval for a server that needs a moment to listen. Rejected: counting failures for `check_restart`, which
 //! those quick attempts would use up; the time for which a check has failed decides instead.
+//!
+//! The startup probe of a Pod runs until its first success. The other checks of its container begin then.
 
+mod grpc;
 mod probe;
 mod services;
 #[cfg(test)]
@@ -16,11 +19,11 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use revoada_net::backoff::Backoff;
-use revoada_scheduler::ServiceInstance;
+use revoada_scheduler::{META_ORDERED_INIT, STARTUP_CHECK, ServiceCheck, ServiceInstance};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use self::probe::ProbeOutcome;
+use self::probe::{CheckProbe, ProbeOutcome};
 use self::services::OfferedCheck;
 use crate::clock::since_epoch;
 use crate::driver::RunningTask;
@@ -92,7 +95,9 @@ struct ActiveCheck {
     /// The position of its service.
     service: usize,
     result: CheckResult,
-    /// The last start of a task that it is about.
+    /// It is the startup probe of a Pod.
+    is_startup: bool,
+    /// The last start of a task that it is about, or the success of the startup probe after that.
     started: Instant,
     /// The first of its failures in a row after the grace period.
     failing_since: Option<Instant>,
@@ -147,6 +152,11 @@ impl ActiveCheck {
         }
         let patience = self.interval().saturating_mul(rule.limit - 1);
         self.failing_since.get_or_insert_with(Instant::now).elapsed() >= patience
+    }
+
+    /// Returns true for a startup probe that has not passed yet.
+    fn is_starting(&self) -> bool {
+        self.is_startup && self.result.status != CheckStatus::Success
     }
 
     fn is_about(&self, task: &str) -> bool {
@@ -206,11 +216,19 @@ impl CheckBoard {
             self.starts
                 .insert(name.clone(), known.filter(|start| start.pid == pid).unwrap_or(fresh));
         }
+        let is_pod = tasks
+            .iter()
+            .any(|task| task.of.group.meta.contains_key(META_ORDERED_INIT));
         for (service, offer) in services::offered(tasks, running).into_iter().enumerate() {
             self.services.push(offer.instance);
             for offered in offer.checks {
                 let result = offered.pending.clone();
+                // In the jobs of earlier versions it has no rule for restarts, and the liveness probe allows for its time.
+                let ServiceCheck {
+                    name, check_restart, ..
+                } = &offered.probe.check;
                 let mut check = ActiveCheck {
+                    is_startup: is_pod && name == STARTUP_CHECK && check_restart.is_some(),
                     offered,
                     service,
                     result,
@@ -223,6 +241,7 @@ impl CheckBoard {
                 if !restarted.iter().any(|name| check.is_about(name)) {
                     let last = before.checks.iter().find(|last| last.result.id == check.result.id);
                     check.failing_since = last.and_then(|last| last.failing_since);
+                    check.started = last.map_or(check.started, |last| last.started.max(check.started));
                     if has_passed(&check.result.id) {
                         check.result.status = CheckStatus::Success;
                     }
@@ -235,6 +254,29 @@ impl CheckBoard {
                 self.checks.push(check);
             }
         }
+    }
+
+    /// Returns true if a check has to run: a startup probe until it passes, and the others of its service from then on.
+    fn is_due(&self, check: &ActiveCheck) -> bool {
+        let holds_back = |other: &ActiveCheck| other.service == check.service && other.is_starting();
+        check.is_starting() || !(check.is_startup || self.checks.iter().any(holds_back))
+    }
+
+    /// Takes the outcome of a run, and returns the runs that follow from it.
+    fn record(&mut self, position: usize, outcome: ProbeOutcome) -> Vec<BoxFuture<'static, (usize, ProbeOutcome)>> {
+        let check = &mut self.checks[position];
+        let (pause, service) = (check.record(outcome), check.service);
+        if !check.is_startup || check.is_starting() {
+            return vec![check.run_after(pause, position)];
+        }
+        let mut runs = Vec::new();
+        for (position, other) in self.checks.iter_mut().enumerate() {
+            if other.service == service && !other.is_startup {
+                other.started = Instant::now();
+                runs.push(other.run_after(Duration::ZERO, position));
+            }
+        }
+        runs
     }
 
     /// Asks for the restart of the tasks that a failing check is about, once for each of their starts.
@@ -288,6 +330,7 @@ pub(crate) async fn keep(
             .checks
             .iter()
             .enumerate()
+            .filter(|(_, check)| board.is_due(check))
             .map(|(position, check)| check.run_after(Duration::ZERO, position));
         let mut runs: FuturesUnordered<_> = first_runs.collect();
         loop {
@@ -295,13 +338,35 @@ pub(crate) async fn keep(
             tokio::select! {
                 Ok(()) = running.changed() => break,
                 Some((position, outcome)) = runs.next() => {
-                    let pause = board.checks[position].record(outcome);
-                    runs.push(board.checks[position].run_after(pause, position));
+                    runs.extend(board.record(position, outcome));
                     board.enforce(position, &restart);
                 }
                 else => std::future::pending().await,
             }
         }
+    }
+}
+
+/// Runs a hook that has the form of a check, and returns the reason of its failure. It reaches only the task and the ports of
+/// its allocation, so it needs no host access.
+pub(crate) async fn run_hook(task: &RunningTask, hook: ServiceCheck) -> Result<(), String> {
+    let of = &task.task.of;
+    let published = of.allocation.ports.iter().find(|port| port.label == hook.port_label);
+    let (host, port) = services::address_of(of, published.map_or("", |port| &port.label));
+    let probe = CheckProbe {
+        check: hook,
+        host,
+        port,
+        task: Some(task.clone()),
+        published: published.cloned(),
+        running: vec![task.clone()],
+    };
+    match probe.run().await {
+        ProbeOutcome {
+            status: CheckStatus::Success,
+            ..
+        } => Ok(()),
+        ProbeOutcome { output, .. } => Err(output),
     }
 }
 

@@ -15,6 +15,7 @@ pub(crate) mod host_gateway;
 pub(crate) mod identity;
 pub(crate) mod images;
 mod leftovers;
+mod listeners;
 pub(crate) mod mounts;
 pub(crate) mod options;
 pub(crate) mod own_program;
@@ -25,6 +26,7 @@ mod pull_failure;
 pub(crate) mod pulled_images;
 mod pulls;
 mod sources;
+mod subpaths;
 #[cfg(test)]
 mod tests;
 mod trust_rules;
@@ -54,7 +56,7 @@ use self::options::ContainerOptions;
 use self::pulled_images::ImageUses;
 use self::pulls::ImagePulls;
 use crate::driver::{
-    AllocationResources, CommandLine, RunningTask, TaskDriver, TaskLaunch, TaskProgress, TaskSetupError, TaskUsage,
+    AllocationResources, CommandLine, ForwardedPort, RunningTask, TaskDriver, TaskLaunch, TaskProgress, TaskSetupError, TaskUsage,
     WantedVolume,
 };
 use crate::settings::AgentSettings;
@@ -297,6 +299,14 @@ impl ContainerDrivers {
         })
     }
 
+    /// As [`Self::process_of`], without a call of the engine if they are recorded.
+    async fn recorded_process_of(&self, task: &TaskContext) -> Option<String> {
+        match tokio::fs::read_to_string(task_files(task).join(PROCESS_FILE)).await {
+            Ok(process) => Some(process),
+            Err(_) => self.process_of(task).await,
+        }
+    }
+
     /// Returns the first process and the id of a task's container, and records them. Returns none before it has started.
     async fn process_of(&self, task: &TaskContext) -> Option<String> {
         let name = identity::container_name(&task.of, &task.spec.name);
@@ -369,11 +379,23 @@ impl TaskDriver for ContainerDrivers {
         self.connect_to(&task.task, port).await
     }
 
+    async fn forwarded_port(&self, task: &RunningTask, port: &AllocatedPort) -> Option<ForwardedPort> {
+        if arguments::joins_group(&task.task).ok()? {
+            return Some(ForwardedPort::InGroupNetwork(listeners::inside(port)));
+        }
+        let own = arguments::own_ports(&task.task).ok()?;
+        let port = listeners::inside(own.iter().find(|own| own.label == port.label)?);
+        let process = self.recorded_process_of(&task.task).await?;
+        let looking = tokio::task::spawn_blocking(move || {
+            let (pid, id) = process.split_once(' ')?;
+            listeners::has_listener(pid.parse().ok()?, id, port)
+        });
+        let has_listener = looking.await.ok()??;
+        Some(ForwardedPort::InOwnNetwork { port, has_listener })
+    }
+
     async fn usage(&self, task: &RunningTask) -> Option<TaskUsage> {
-        let process = match tokio::fs::read_to_string(task_files(&task.task).join(PROCESS_FILE)).await {
-            Ok(process) => process,
-            Err(_) => self.process_of(&task.task).await?,
-        };
+        let process = self.recorded_process_of(&task.task).await?;
         let measuring = tokio::task::spawn_blocking(move || {
             let (pid, id) = process.split_once(' ')?;
             usage::measure(pid.parse().ok()?, id)

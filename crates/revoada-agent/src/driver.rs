@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use revoada_net::byte_stream::ByteStream;
-use revoada_scheduler::StringMap;
+use revoada_scheduler::{AllocatedPort, StringMap};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
@@ -137,6 +137,20 @@ pub(crate) struct RunningTask {
     pub pid: u32,
 }
 
+/// The place to which the engine forwards a port of the node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ForwardedPort {
+    /// This port in the network that the group's containers share.
+    InGroupNetwork(u16),
+    /// A port in the task's own network.
+    InOwnNetwork {
+        /// Its number there.
+        port: u16,
+        /// A program listens on it, at an address that the engine reaches.
+        has_listener: bool,
+    },
+}
+
 /// A way to run tasks.
 #[async_trait]
 pub(crate) trait TaskDriver: Send + Sync {
@@ -167,6 +181,11 @@ pub(crate) trait TaskDriver: Send + Sync {
     /// Connects to a port on which a task listens. By default, tasks have the machine's network.
     async fn connect(&self, task: &RunningTask, port: u16) -> io::Result<Box<dyn ByteStream>> {
         crate::task_ports::connect_on_machine(&task.task.of, port).await
+    }
+
+    /// Looks behind a port of the task's allocation; none if that is not forwarded to the task, or nothing is known.
+    async fn forwarded_port(&self, _task: &RunningTask, _port: &AllocatedPort) -> Option<ForwardedPort> {
+        None
     }
 
     /// Measures a task.

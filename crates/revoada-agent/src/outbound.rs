@@ -10,10 +10,10 @@ use hyper::{Request, Response};
 use revoada_core::error::ErrorChain;
 use revoada_core::host_port::{HostAndPort, without_brackets};
 use revoada_net::byte_stream::ByteStream;
+use revoada_net::dial;
 use revoada_net::http_client::{self, SentBody};
 use revoada_net::outbound_url::{self, OutboundHostError};
 use revoada_net::tls::{ClientTls, ServerTrust, TlsRules};
-use revoada_net::{dial, handshake};
 use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -69,7 +69,7 @@ pub(crate) async fn send(
     let failed = |error: hyper::Error| io::Error::other(ErrorChain(&error).to_string());
     let socket = connect(host, port, allows_loopback).await?;
     let stream: Box<dyn ByteStream> = match trust {
-        Some(trust) => secure(socket, host, trust).await?,
+        Some(trust) => secure(Box::new(socket), host, trust, b"http/1.1").await?,
         None => Box::new(socket),
     };
     let end = CancellationToken::new();
@@ -82,16 +82,22 @@ pub(crate) async fn send(
     })
 }
 
-async fn secure(socket: TcpStream, host: &str, trust: ServerTrust) -> io::Result<Box<dyn ByteStream>> {
+/// Starts TLS on a connection to `host`, for the protocol with this name in ALPN.
+pub(crate) async fn secure(
+    socket: Box<dyn ByteStream>,
+    host: &str,
+    trust: ServerTrust,
+    protocol: &'static [u8],
+) -> io::Result<Box<dyn ByteStream>> {
     let settings = ClientTls {
         shown: None,
         trust,
         rules: TlsRules::default(),
     };
-    let config = tokio::task::spawn_blocking(move || settings.config(&[b"http/1.1"])).await?;
+    let config = tokio::task::spawn_blocking(move || settings.config(&[protocol])).await?;
     let config = config.map_err(|error| io::Error::other(ErrorChain(&error).to_string()))?;
     let name = ServerName::try_from(without_brackets(host).to_owned()).map_err(io::Error::other)?;
-    handshake::connect(&TlsConnector::from(config), name, socket).await
+    Ok(Box::new(TlsConnector::from(config).connect(name, socket).await?))
 }
 
 #[cfg(test)]

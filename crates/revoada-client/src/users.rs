@@ -1,15 +1,22 @@
 //! Users, tokens, and questions about their permissions.
 
+use std::time::Duration;
+
 use hyper::Method;
+use revoada_core::access::AccessRequest;
 use revoada_store::access::users::{
     AddedUser, CreatedToken, ListedTokens, ListedUsers, PermissionAnswer, PermissionQuestion, TokenCreation,
     TokenRevocation, UserAddition, UserPartsRemoval,
 };
 
+use super::endpoint::Endpoint;
 use super::error::ClientError;
 use super::http::Client;
 use super::message::Done;
 use super::path::PathBuilder;
+
+/// Time limit of the question whether an optional request is allowed.
+const PERMISSION_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Client {
     /// Lists the users.
@@ -63,5 +70,27 @@ impl Client {
             .parameter("namespace", Some(&question.namespace))
             .parameter("name", Some(&question.name));
         self.json(self.read(path.build())).await
+    }
+
+    /// Returns false if the cluster would refuse this request of the caller; true if it would not, or does not say.
+    ///
+    /// Ask before a request whose refusal the program would tolerate. The audit log records every refusal, and only a few in a
+    /// minute, so a needless one can hide a real one.
+    pub async fn may(&self, request: AccessRequest<'_>) -> bool {
+        if matches!(self.endpoint(), Endpoint::Socket(_)) {
+            return true;
+        }
+        let question = PermissionQuestion {
+            user: String::new(),
+            verb: request.verb,
+            group: request.group.to_owned(),
+            resource: request.resource.to_owned(),
+            namespace: request.namespace.to_owned(),
+            name: request.name.to_owned(),
+        };
+        match tokio::time::timeout(PERMISSION_TIMEOUT, self.can(&question)).await {
+            Ok(Ok(answer)) => answer.allowed,
+            _ => true,
+        }
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -38,6 +39,8 @@ pub struct AgentLink {
     pub leader: watch::Sender<Option<AnsweringLeader>>,
     /// Asks for a heartbeat at once.
     pub wants_lease: Notify,
+    /// A leader has answered as it does from feature level 7 on.
+    pub is_leader_upgraded: AtomicBool,
 }
 
 /// The reports that the present leader has acknowledged.
@@ -82,6 +85,8 @@ impl AgentLink {
             pauses.reset();
             let mut has_more = is_cut && !answer.is_unstored || answer.needs_fingerprint;
             has_more |= std::mem::replace(&mut takes_volumes, answer.takes_volumes) != answer.takes_volumes;
+            self.is_leader_upgraded
+                .fetch_or(answer.takes_volumes, Ordering::Relaxed);
             let leader = Some(AnsweringLeader {
                 node: to,
                 epoch: answer.epoch,

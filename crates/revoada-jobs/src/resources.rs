@@ -1,4 +1,4 @@
-//! Runs the Pods, Deployments and StatefulSets that users apply.
+//! Runs the Pods, Deployments, StatefulSets, Jobs and CronJobs that users apply.
 //!
 //! An apply checks the user's permissions for the job, stores the resource, and then submits the job. The leader purges a job
 //! whose resource is gone. Rejected: a controller that watches the resources. It would start what was stored before this API
@@ -12,7 +12,7 @@ use async_trait::async_trait;
 use revoada_core::access::{AccessRequest, AccessSubject, AccessVerb, GROUP, HOST_ACCESS};
 use revoada_core::resource::{KindSelector, Resource, ResourceRef};
 use revoada_core::versions::{Authorship, RecordedVersion};
-use revoada_jobspec::{JobTarget, PodJob, ReferencedDocuments, admit_job, host_options, job_of_resource, runs_kind};
+use revoada_jobspec::{JobTarget, PodJob, PodSupport, ReferencedDocuments, admit_job, host_options, job_of_resource};
 use revoada_scheduler::JobResource;
 use revoada_store::access::AccessControl;
 use revoada_store::versions::ResourceVersions;
@@ -122,18 +122,28 @@ fn api_version(resource: &Resource) -> &str {
     resource.content["apiVersion"].as_str().unwrap_or_default()
 }
 
-fn is_work(resource: &Resource) -> bool {
-    runs_kind(api_version(resource), &resource.reference.kind)
-}
-
 impl RunningBackend {
+    /// A node that does not replicate the log learns from its leader that the upgrade is finished.
+    fn support(&self) -> PodSupport {
+        match self.service.is_leader_upgraded() {
+            true => PodSupport::Full,
+            false => PodSupport::at(self.settings.consensus.read(|cluster| cluster.feature_level())),
+        }
+    }
+
+    fn is_work(&self, resource: &Resource) -> bool {
+        // The cheap question comes first: most resources are no work at any level.
+        let runs = |support: PodSupport| support.runs_kind(api_version(resource), &resource.reference.kind);
+        runs(PodSupport::Full) && runs(self.support())
+    }
+
     async fn apply_work(&self, request: ApplyRequest) -> Result<Vec<ApplyResult>, StoreError> {
         let mut jobs = Vec::new();
         for (position, resource) in request
             .resources
             .iter()
             .enumerate()
-            .filter(|(_, resource)| is_work(resource))
+            .filter(|(_, resource)| self.is_work(resource))
         {
             jobs.push((position, self.job_of(resource, &request.resources).await?));
         }
@@ -172,7 +182,8 @@ impl RunningBackend {
             ))
         };
         let referenced = self.referenced_by(resource, beside).await?;
-        let PodJob { job, secrets } = job_of_resource(&resource.content, &referenced).map_err(refused)?;
+        let PodJob { job, secrets } =
+            job_of_resource(&resource.content, &referenced, self.support()).map_err(refused)?;
         let target = JobTarget {
             region: &self.settings.region,
             namespace: Some(reference.namespace.as_str()).filter(|namespace| !namespace.is_empty()),
@@ -244,7 +255,7 @@ impl StoreBackend for RunningBackend {
     }
 
     async fn apply(&self, request: ApplyRequest) -> Result<Vec<ApplyResult>, StoreError> {
-        match request.resources.iter().any(is_work) {
+        match request.resources.iter().any(|resource| self.is_work(resource)) {
             true => Box::pin(self.apply_work(request)).await,
             false => self.inner.apply(request).await,
         }

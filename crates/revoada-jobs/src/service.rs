@@ -88,6 +88,7 @@ impl JobsService {
                 roster,
                 leader: watch::Sender::new(None),
                 wants_lease: Notify::new(),
+                is_leader_upgraded: false.into(),
             },
             settings: leader.map(Arc::new),
             term: watch::Sender::new(None),
@@ -123,6 +124,13 @@ impl JobsService {
     /// Returns true if a node's agent sends heartbeats; none unless this node leads.
     pub fn is_alive(&self, node: &NodeId) -> Option<bool> {
         self.0.term.borrow().as_ref().map(|term| term.is_ready(node))
+    }
+
+    pub(crate) fn is_leader_upgraded(&self) -> bool {
+        self.0
+            .link
+            .is_leader_upgraded
+            .load(std::sync::atomic::Ordering::Relaxed)
     }
 
     pub(crate) fn links(&self) -> &NodeRpc {

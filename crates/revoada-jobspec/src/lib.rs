@@ -18,4 +18,4 @@ pub use admission::{AdmittedJob, InvalidJob, JobTarget, admit_job, canonical_job
 pub use diff::diff_jobs;
 pub use job_file::{JobFileFolders, JobFileVariables, VariableFile, parse_job_file};
 pub use periodic::{launch_obstacle, next_launch_ns};
-pub use pods::{DocumentReference, PodJob, ReferencedDocuments, job_of_resource, runs_kind};
+pub use pods::{DocumentReference, PodJob, PodSupport, ReferencedDocuments, job_of_resource};

@@ -1,11 +1,14 @@
-//! Makes a job of a Pod, a Deployment or a StatefulSet.
+//! Makes a job of a Pod, a Deployment, a StatefulSet, a Job or a CronJob.
 //!
 //! A Pod is a group whose tasks share one network, so the scheduler and the container driver run it as they run any job. Each
 //! field is translated, or gets a warning if the Pod works without it, or is refused by name. Rejected: ignoring unknown fields,
 //! which would run a Pod with less isolation or less data than its author asked for.
 
+mod batch;
 mod container;
 mod environment;
+mod placement;
+mod probes;
 mod reader;
 #[cfg(test)]
 mod tests;
@@ -13,6 +16,7 @@ mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use revoada_core::FeatureLevel;
 use revoada_core::go_syntax::SECOND_NS;
 use revoada_scheduler::limits::{VARIABLE_BYTES_MAX, VARIABLE_PATH_BYTES_MAX};
 use revoada_scheduler::{META_ORDERED_INIT, META_RESTART};
@@ -20,7 +24,7 @@ use serde_json::{Value, json};
 
 use crate::InvalidJob;
 use crate::admission::{is_zero, items, text};
-use reader::{PodReader, seconds_ns};
+use reader::{PodReader, PodTemplate, seconds_ns};
 
 /// The annotation with which a Pod asks never to run twice.
 const FENCE_ANNOTATION: &str = "revoada.dev/fence";
@@ -69,15 +73,14 @@ impl PodJob {
     /// Returns the fields of a resource that have no effect in its job. It needs no ConfigMap and no Secret.
     pub fn warnings(resource: &Value) -> Vec<String> {
         let referenced = ReferencedDocuments::new();
-        let mut reader = PodReader::new(resource, template_of(resource), &referenced);
-        let mut group = reader.group();
-        reader.add_rollout(&mut group);
+        let mut reader = PodReader::new(resource, &referenced, PodSupport::Full);
+        reader.job();
         reader.found.into_warnings()
     }
 
     /// Returns the ConfigMaps and Secrets that a resource refers to.
     pub fn references(resource: &Value) -> Vec<DocumentReference> {
-        let pod = &template_of(resource)["spec"];
+        let pod = &PodTemplate::of(resource).object["spec"];
         let mut names = Vec::new();
         for container in items(&pod["initContainers"]).iter().chain(items(&pod["containers"])) {
             for source in items(&container["envFrom"]) {
@@ -100,32 +103,47 @@ impl PodJob {
     }
 }
 
-/// Returns true for Pods, Deployments and StatefulSets.
-pub fn runs_kind(api_version: &str, kind: &str) -> bool {
-    matches!(
-        (api_version, kind),
-        ("v1", "Pod") | ("apps/v1", "Deployment" | "StatefulSet")
-    )
+/// The features of Kubernetes' resources that all nodes of a cluster have.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PodSupport {
+    /// Those of version 0.7.0, because the upgrade from that is not finished.
+    BeforeUpgrade,
+    /// All.
+    Full,
 }
 
-/// Returns the object with the Pod's `metadata` and `spec`.
-fn template_of(resource: &Value) -> &Value {
-    if resource["kind"] == "Pod" {
-        resource
-    } else {
-        &resource["spec"]["template"]
+impl PodSupport {
+    /// Returns those of a cluster at a feature level.
+    pub fn at(level: FeatureLevel) -> Self {
+        match level >= FeatureLevel::up_to(7) {
+            true => Self::Full,
+            false => Self::BeforeUpgrade,
+        }
+    }
+
+    /// Returns true if resources of a kind run as jobs. Those of other kinds are only stored.
+    pub fn runs_kind(self, api_version: &str, kind: &str) -> bool {
+        match (api_version, kind) {
+            ("v1", "Pod") | ("apps/v1", "Deployment" | "StatefulSet") => true,
+            ("batch/v1", "Job" | "CronJob") => self == Self::Full,
+            _ => false,
+        }
     }
 }
 
-/// Makes the job `pod-NAME`, `deployment-NAME` or `statefulset-NAME` of a resource.
+/// Makes the job of a resource. Its id is the kind in lower case, a dash and the name, as in `deployment-web`.
 ///
 /// # Errors
 /// It has fields that revoada cannot honour, or refers to a ConfigMap or a Secret that is missing.
-pub fn job_of_resource(resource: &Value, referenced: &ReferencedDocuments) -> Result<PodJob, InvalidJob> {
+pub fn job_of_resource(
+    resource: &Value,
+    referenced: &ReferencedDocuments,
+    support: PodSupport,
+) -> Result<PodJob, InvalidJob> {
     let (kind, name) = (text(&resource["kind"]), text(&resource["metadata"]["name"]));
-    if !runs_kind(text(&resource["apiVersion"]), kind) {
+    if !support.runs_kind(text(&resource["apiVersion"]), kind) {
         return Err(InvalidJob::of(&format!(
-            "{kind:?} is not a Pod, a Deployment or a StatefulSet"
+            "resources of the kind {kind:?} do not run as jobs"
         )));
     }
     if !name.split('.').all(reader::is_label) || name.len() > 200 {
@@ -133,9 +151,8 @@ pub fn job_of_resource(resource: &Value, referenced: &ReferencedDocuments) -> Re
             "metadata.name {name:?} must be a DNS name of at most 200 characters"
         )));
     }
-    let mut reader = PodReader::new(resource, template_of(resource), referenced);
-    let mut group = reader.group();
-    reader.add_rollout(&mut group);
+    let mut reader = PodReader::new(resource, referenced, support);
+    let job = reader.job();
     let bytes: usize = reader.secrets.iter().map(|(key, value)| key.len() + value.len()).sum();
     reader.found.require(
         bytes <= VARIABLE_BYTES_MAX,
@@ -146,7 +163,6 @@ pub fn job_of_resource(resource: &Value, referenced: &ReferencedDocuments) -> Re
         reader.secrets.is_empty() || name.len() <= name_max,
         format_args!("with Secrets, metadata.name may have at most {name_max} characters"),
     );
-    let job = json!({"ID": reader.job_id, "Namespace": resource["metadata"]["namespace"], "Type": "service", "TaskGroups": [group]});
     reader.found.finish()?;
     Ok(PodJob {
         job,
@@ -154,15 +170,41 @@ pub fn job_of_resource(resource: &Value, referenced: &ReferencedDocuments) -> Re
     })
 }
 
+/// Returns the rule for restarts with which a node never gives up, as a kubelet does not.
+fn endless_restarts() -> Value {
+    json!({"Attempts": 6, "Delay": 5 * SECOND_NS, "Interval": 120 * SECOND_NS, "Mode": "delay"})
+}
+
 impl PodReader<'_> {
+    fn job(&mut self) -> Value {
+        let resource = self.resource;
+        self.warn_of_others(resource, "", "apiVersion kind metadata spec status");
+        if self.kind != "Pod" {
+            let PodTemplate { object, path } = PodTemplate::of(resource);
+            self.warn_of_others(object, path, "metadata spec");
+        }
+        let mut group = self.group();
+        let mut job = json!({"ID": self.job_id, "Namespace": resource["metadata"]["namespace"], "Type": "service"});
+        match self.is_batch() {
+            true => self.add_batch(&mut job, &mut group),
+            false => self.add_rollout(&mut group),
+        }
+        job["TaskGroups"] = json!([group]);
+        job
+    }
+
     fn group(&mut self) -> Value {
         let pod = self.pod;
         self.fields(pod, &self.path.clone(), POD_FIELDS);
         self.check_volumes();
         let restart = match text(&pod["restartPolicy"]) {
-            "" | "Always" => "always",
-            "OnFailure" if self.kind == "Pod" => "on-failure",
-            "Never" if self.kind == "Pod" => "never",
+            "" | "Always" if !self.is_batch() => "always",
+            "OnFailure" if self.kind == "Pod" || self.is_batch() => "on-failure",
+            "Never" if self.kind == "Pod" || self.is_batch() => "never",
+            _ if self.is_batch() => {
+                self.refuse("restartPolicy", format_args!("must be Never or OnFailure"));
+                "never"
+            }
             other => {
                 self.refuse(
                     "restartPolicy",
@@ -190,8 +232,7 @@ impl PodReader<'_> {
             "Meta": meta,
             "Constraints": self.constraints(),
             "Networks": [self.network()],
-            // As a kubelet does, the node never gives up.
-            "RestartPolicy": {"Attempts": 6, "Delay": 5 * SECOND_NS, "Interval": 120 * SECOND_NS, "Mode": "delay"},
+            "RestartPolicy": endless_restarts(),
             "Tasks": tasks,
         })
     }
@@ -217,6 +258,18 @@ impl PodReader<'_> {
                         format_args!("can only be Always, in an init container"),
                     );
                 }
+                if is_init && !is_sidecar {
+                    for key in ["startupProbe", "readinessProbe"]
+                        .into_iter()
+                        .filter(|key| container[key].is_object())
+                    {
+                        let why = "does not delay the next container, which waits for the end of an init container";
+                        self.warn(&format!("{list}[{at}].{key}"), why);
+                    }
+                } else if is_init && container["startupProbe"].is_object() {
+                    let why = "does not delay the next container, which starts as soon as a sidecar has started";
+                    self.warn(&format!("{list}[{at}].startupProbe"), why);
+                }
                 if is_init {
                     let once = if restart == "never" { "never" } else { "on-failure" };
                     task["Lifecycle"] = json!({"Hook": "prestart", "Sidecar": is_sidecar});
@@ -226,35 +279,6 @@ impl PodReader<'_> {
             }
         }
         tasks
-    }
-
-    fn constraints(&mut self) -> Vec<Value> {
-        let pod = self.pod;
-        let selector = pod["nodeSelector"].as_object().into_iter().flatten();
-        let named = Some(("kubernetes.io/hostname", &pod["nodeName"])).filter(|(_, name)| !is_zero(name));
-        let constraints = selector
-            .map(|(label, value)| (label.as_str(), value))
-            .chain(named)
-            .map(|(label, value)| {
-                let attribute = match label {
-                    "kubernetes.io/hostname" => "node.unique.name".to_owned(),
-                    "kubernetes.io/os" => "attr.kernel.name".to_owned(),
-                    "kubernetes.io/arch" => "attr.cpu.arch".to_owned(),
-                    // Unlike its `meta`, a node cannot claim this for itself.
-                    "revoada.dev/trusted" => "node.trusted".to_owned(),
-                    _ => format!("meta.{label}"),
-                };
-                // Every node has this attribute, so as a marker it must mean more than that it is set.
-                let is_marker = value == "" && attribute == "node.trusted";
-                let value = if is_marker { &json!("true") } else { value };
-                let operator = if value == "" { "is_set" } else { "=" };
-                json!({"LTarget": format!("${{{attribute}}}"), "Operand": operator, "RTarget": reader::scalar(value)})
-            });
-        for (kind, rules) in pod["affinity"].as_object().into_iter().flatten() {
-            let known = "~preferredDuringSchedulingIgnoredDuringExecution";
-            self.fields(rules, &self.at(&format!("affinity.{kind}")), known);
-        }
-        constraints.collect()
     }
 
     fn network(&mut self) -> Value {
@@ -268,6 +292,7 @@ impl PodReader<'_> {
             Value::Null => text(&option["name"]).to_owned(),
             value => format!("{}:{}", text(&option["name"]), reader::scalar(value)),
         };
+        self.warn_of_others_in(&dns["options"], &self.at("dnsConfig.options"), "name value");
         let options: Vec<_> = items(&dns["options"]).iter().map(option).collect();
         let dns = dns
             .is_object()
@@ -281,6 +306,8 @@ impl PodReader<'_> {
                 None => environment::interpolated(&self.pod_name()),
             }
             .into();
+        } else if !is_zero(&self.pod["hostname"]) {
+            self.warn("hostname", "has no effect with hostNetwork");
         }
         network
     }
@@ -347,6 +374,11 @@ impl PodReader<'_> {
                 ));
             }
         };
+        if canaries == 0 && share("maxSurge").is_some_and(|surge| surge > 0.0) && !rolling["maxSurge"].is_null() {
+            self.found.warn(format_args!(
+                "spec.{key}.rollingUpdate.maxSurge has no effect: an old Pod stops before its replacement starts"
+            ));
+        }
         let ready_ns = seconds_ns(&spec["minReadySeconds"], 0).max(SECOND_NS);
         let deadline_ns = seconds_ns(&spec["progressDeadlineSeconds"], 600).max(ready_ns + SECOND_NS);
         if let Some(digest) = digest_of_annotations(self.metadata) {

@@ -5,10 +5,10 @@
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader};
 use std::net::{IpAddr, SocketAddr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-/// The tables. A machine without IPv6 lacks the first.
-const TABLES: [&str; 2] = ["/proc/self/net/tcp6", "/proc/self/net/tcp"];
+/// The tables, in the folder of a process. A machine without IPv6 lacks the first.
+const TABLES: [&str; 2] = ["net/tcp6", "net/tcp"];
 /// The state of a listening socket in them.
 const LISTENS: &str = "0A";
 
@@ -25,7 +25,12 @@ pub struct ListeningSocket {
 
 /// Returns all listening sockets, those of IPv6 first.
 pub fn listening_sockets() -> Vec<ListeningSocket> {
-    let tables = TABLES.iter().filter_map(|table| File::open(table).ok());
+    listening_sockets_of(Path::new("/proc/self"))
+}
+
+/// The same for the network of the process with this folder in `/proc`.
+pub fn listening_sockets_of(process: &Path) -> Vec<ListeningSocket> {
+    let tables = TABLES.iter().filter_map(|table| File::open(process.join(table)).ok());
     // The kernel lists the listeners first, so the connections of a busy machine stay unread.
     let of_table = |table| {
         BufReader::new(table)

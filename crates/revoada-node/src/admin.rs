@@ -384,6 +384,8 @@ impl<R: Runtime> NodeAdmin<R> {
         let summary = ClusterSummary {
             id: declaration.id(),
             name: declaration.name().to_owned(),
+            api: Some(declaration.face().kind().name().to_owned()),
+            backend: Some(declaration.backend().kind().name().to_owned()),
             digest: driver.cluster_file.digest(),
             state,
             revision,

@@ -646,7 +646,7 @@ pub struct ServiceSpec {
 pub struct ServiceCheck {
     /// Its name.
     pub name: String,
-    /// `http`, `tcp` or `script`.
+    /// `http`, `tcp`, `grpc` or `script`.
     #[serde(rename = "Type")]
     pub kind: String,
     /// The label or the number of its port; empty for the service's.
@@ -664,6 +664,12 @@ pub struct ServiceCheck {
     /// Any certificate is accepted.
     #[serde(rename = "TLSSkipVerify")]
     pub tls_skip_verify: bool,
+    /// The gRPC service whose health is asked for; empty for the whole server.
+    #[serde(rename = "GRPCService")]
+    pub grpc_service: String,
+    /// The gRPC server has TLS.
+    #[serde(rename = "GRPCUseTLS")]
+    pub grpc_use_tls: bool,
     /// The program of a script, which runs in the task.
     pub command: String,
     /// Its arguments.

@@ -85,6 +85,12 @@ pub struct ClusterSummary {
     pub id: String,
     /// The declared name.
     pub name: String,
+    /// The kind of the declared API, such as `nomad`; none from version 0.7.0 and older.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub api: Option<String>,
+    /// The kind of the declared backend, such as `openraft`; none from those versions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backend: Option<String>,
     /// The digest of the cluster file, which identifies the cluster.
     pub digest: Digest,
     /// State of the quorum.

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use revoada_scheduler::limits::TASK_EVENTS_KEPT;
 use revoada_scheduler::{
@@ -115,6 +116,8 @@ pub(super) struct LiveTask {
     pub template_digests: Vec<blake3::Hash>,
     /// Its services are deregistered, because it is about to stop.
     pub is_leaving: bool,
+    /// The time between its stop signal and SIGKILL, if a `preStop` hook has used a part of its `kill_timeout`.
+    pub rest_of_grace: Option<Duration>,
     /// Its supervisor should stop it.
     pub should_stop: bool,
     /// The signals that its supervisor should send.

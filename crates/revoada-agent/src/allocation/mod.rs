@@ -11,6 +11,7 @@ mod health;
 mod hooks;
 mod lifecycle;
 mod monitor;
+mod pre_stop;
 mod preparation;
 mod requests;
 mod restarts;

@@ -55,6 +55,12 @@ struct RunMonitor {
 }
 
 impl TaskRunner {
+    /// Returns the time between the stop signal and SIGKILL.
+    fn kill_timeout(&self, board: &AllocationBoard) -> Duration {
+        let rest = board.live.get(&self.name).and_then(|live| live.rest_of_grace);
+        rest.unwrap_or(Duration::from_nanos(self.spec(board).kill_timeout))
+    }
+
     /// Returns the terms of the supervisor, without the time at which it gives up on the agent.
     fn terms(&self, board: &AllocationBoard) -> SupervisorTerms {
         let spec = self.spec(board);
@@ -64,7 +70,7 @@ impl TaskRunner {
             lease: board.lease,
             stop_signal: signals::parse(&spec.kill_signal)
                 .map_or_else(|_| spec.kill_signal.clone(), |signal| signal.name),
-            kill_timeout_ms: spec.kill_timeout / 1_000_000,
+            kill_timeout_ms: milliseconds(self.kill_timeout(board)),
             logs: LogRotation {
                 files: if logs.disabled { 0 } else { logs.max_files.max(1) },
                 file_bytes: logs.max_file_size_mb.max(1).saturating_mul(1 << 20),
@@ -389,9 +395,10 @@ impl TaskRunner {
             .await;
         let own_delay = Duration::from_nanos(self.spec(&self.of.board.borrow()).shutdown_delay);
         self.delay(own_delay, &is_urgent).await;
+        Box::pin(self.run_pre_stop(&is_urgent)).await;
         self.of.change(&mut |board| {
             if reason(board).is_some() && !std::mem::replace(&mut board.task_mut(&self.name).is_killed, true) {
-                let limit = duration_text(Duration::from_nanos(self.spec(board).kill_timeout));
+                let limit = duration_text(self.kill_timeout(board));
                 let killing = event(
                     "Killing",
                     &format!("Sent interrupt. Waiting {limit} before force killing"),

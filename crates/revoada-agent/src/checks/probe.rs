@@ -8,13 +8,15 @@ use http_body_util::BodyExt as _;
 use hyper::Request;
 use hyper::header::{HOST, USER_AGENT};
 use revoada_core::host_port::HostAndPort;
+use revoada_net::byte_stream::ByteStream;
 use revoada_net::outbound_url::escape_typed;
 use revoada_net::tls::ServerTrust;
-use revoada_scheduler::ServiceCheck;
 use revoada_scheduler::limits::TASK_MESSAGE_BYTES_MAX;
+use revoada_scheduler::{AllocatedPort, ServiceCheck};
 
-use super::{CheckStatus, run_script};
-use crate::driver::RunningTask;
+use super::{CheckStatus, grpc, run_script};
+use crate::driver::{ForwardedPort, RunningTask};
+use crate::hooks::network;
 use crate::outbound::{self, OutboundResponse};
 
 /// The time limit of a check that has none.
@@ -31,6 +33,10 @@ pub(super) struct CheckProbe {
     pub port: u16,
     /// The task of a script, if it runs.
     pub task: Option<RunningTask>,
+    /// The allocation's port at that host and port, if it is one.
+    pub published: Option<AllocatedPort>,
+    /// The tasks that run, to one of which the engine may forward that port.
+    pub running: Vec<RunningTask>,
 }
 
 /// The result of one run.
@@ -80,19 +86,60 @@ impl CheckProbe {
 
     async fn over_network(&self) -> io::Result<ProbeOutcome> {
         match self.check.kind.as_str() {
-            "http" | "tcp" if self.port == 0 => Err(io::Error::other(format!(
+            "http" | "tcp" | "grpc" if self.port == 0 => Err(io::Error::other(format!(
                 "the group has no port {:?}",
                 self.check.port_label
             ))),
             "http" => self.http().await,
             "tcp" => {
-                outbound::connect(&self.host, self.port, ALLOWS_LOOPBACK).await?;
+                self.connect().await?;
                 Ok(ProbeOutcome::new(CheckStatus::Success, "nomad: tcp ok".into(), 0))
             }
+            "grpc" => self.grpc().await,
             kind => Err(io::Error::other(format!(
-                "checks of type {kind:?} are not supported; use http, tcp or script"
+                "checks of type {kind:?} are not supported; use http, tcp, grpc or script"
             ))),
         }
+    }
+
+    /// Connects to the checked program. The engine's proxy at a published port accepts a connection even if there is none.
+    async fn connect(&self) -> io::Result<Box<dyn ByteStream>> {
+        if let Some(published) = &self.published {
+            for task in &self.running {
+                match task.driver.forwarded_port(task, published).await {
+                    Some(ForwardedPort::InGroupNetwork(port)) => return network::connect(&task.task.of, port).await,
+                    Some(ForwardedPort::InOwnNetwork {
+                        port,
+                        has_listener: false,
+                    }) => {
+                        return Err(io::Error::other(format!("nothing listens on port {port}")));
+                    }
+                    Some(ForwardedPort::InOwnNetwork { .. }) | None => {}
+                }
+            }
+        }
+        Ok(Box::new(
+            outbound::connect(&self.host, self.port, ALLOWS_LOOPBACK).await?,
+        ))
+    }
+
+    fn trust(&self) -> ServerTrust {
+        if self.check.tls_skip_verify {
+            ServerTrust::Anyone
+        } else {
+            ServerTrust::System
+        }
+    }
+
+    async fn grpc(&self) -> io::Result<ProbeOutcome> {
+        let (host, port, socket) = (&*self.host, self.port, self.connect().await?);
+        let (stream, scheme) = match self.check.grpc_use_tls {
+            true => (outbound::secure(socket, host, self.trust(), b"h2").await?, "https"),
+            false => (socket, "http"),
+        };
+        let origin = format!("{scheme}://{}", HostAndPort { host, port });
+        grpc::check_health(stream, &origin, &self.check.grpc_service).await?;
+        Ok(ProbeOutcome::new(CheckStatus::Success, "nomad: grpc ok".into(), 0))
     }
 
     fn request(&self) -> io::Result<Request<Body>> {
@@ -130,12 +177,7 @@ impl CheckProbe {
     }
 
     async fn http(&self) -> io::Result<ProbeOutcome> {
-        let trust = if self.check.tls_skip_verify {
-            ServerTrust::Anyone
-        } else {
-            ServerTrust::System
-        };
-        let trust = (self.check.protocol == "https").then_some(trust);
+        let trust = (self.check.protocol == "https").then(|| self.trust());
         let OutboundResponse {
             mut response,
             connection: _connection,

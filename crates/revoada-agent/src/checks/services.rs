@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use revoada_scheduler::{ServiceCheck, ServiceInstance, ServiceSpec};
+use revoada_scheduler::{AllocatedPort, ServiceCheck, ServiceInstance, ServiceSpec};
 
 use super::CheckResult;
 use super::probe::CheckProbe;
@@ -84,6 +84,9 @@ fn resolve(
     let offer = |(number, check): (usize, &ServiceCheck)| {
         let check = interpolated(check, task, &port_label);
         let (host, port) = locate(&check.port_label);
+        let published = port_of(&task.of, &check.port_label)
+            .filter(|_| spec.address.is_empty())
+            .cloned();
         let subject = [&check.task_name, &spec.task_name, owner]
             .into_iter()
             .find(|name| !name.is_empty())
@@ -116,6 +119,8 @@ fn resolve(
                 host,
                 port,
                 task,
+                published,
+                running: running.to_vec(),
             },
         }
     };
@@ -146,6 +151,7 @@ fn interpolated(check: &ServiceCheck, task: &TaskContext, service_port: &str) ->
         &mut check.method,
         &mut check.body,
         &mut check.command,
+        &mut check.grpc_service,
     ];
     for text in fields
         .into_iter()
@@ -157,15 +163,20 @@ fn interpolated(check: &ServiceCheck, task: &TaskContext, service_port: &str) ->
     check
 }
 
-/// Returns the node's address and port for a label or a number. The number of a port in a container means its published port.
-fn address_of(of: &AllocationContext, label: &str) -> (String, u16) {
+/// Returns the allocation's port with a label or a number. The number of a port in a container means its published port.
+fn port_of<'a>(of: &'a AllocationContext, label: &str) -> Option<&'a AllocatedPort> {
     let (ports, number) = (&of.allocation.ports, label.parse::<u16>().unwrap_or(0));
     let published = || {
         ports
             .iter()
             .find(|port| number != 0 && [port.value, port.to].contains(&number))
     };
-    let found = ports.iter().find(|port| port.label == label).or_else(published);
+    ports.iter().find(|port| port.label == label).or_else(published)
+}
+
+/// Returns the node's address and port for a label or a number.
+pub(super) fn address_of(of: &AllocationContext, label: &str) -> (String, u16) {
+    let (found, number) = (port_of(of, label), label.parse::<u16>().unwrap_or(0));
     let host = found
         .and_then(|port| port.host_ip.parse::<IpAddr>().ok())
         .filter(|host| !host.is_unspecified());

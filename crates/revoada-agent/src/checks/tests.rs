@@ -2,6 +2,8 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use http_body_util::BodyExt as _;
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use revoada_scheduler::AllocatedPort;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
@@ -23,7 +25,8 @@ impl CheckedTask {
     fn start(port: u16, checks: Value) -> Self {
         let service = json!({"Name": "web-${meta.rack}", "PortLabel": "http",
             "Tags": ["old"], "CanaryTags": ["new"], "Checks": checks});
-        let sample = SampleTask::changed(json!({"Services": [service]}), |_, allocation| {
+        let sample = SampleTask::changed(json!({"Services": [service]}), |job, allocation| {
+            job["TaskGroups"][0]["Meta"] = json!({META_ORDERED_INIT: "true"});
             allocation.canary = true;
             allocation.ports = vec![AllocatedPort {
                 label: "http".into(),
@@ -129,4 +132,86 @@ async fn a_script_has_limits_of_time_and_output() {
     assert_eq!((exit.code, exit.output.len()), (3, 1_024));
     let late = run_script(&task, &shell("sleep 60"), Duration::from_millis(20)).await;
     assert_eq!(late.unwrap_err(), "the script timed out after 20ms");
+}
+
+#[tokio::test]
+async fn liveness_begins_at_the_first_success_of_the_startup_probe_which_then_rests() {
+    let script = |name: &str, script: &str, limit: u32| json!({"Name": name, "Type": "script", "Command": "sh", "Args": ["-c", script], "Interval": 1, "CheckRestart": {"Limit": limit}});
+    let startup = script(STARTUP_CHECK, "echo startup >> runs; test $(wc -l < runs) = 3", 1_000);
+    let mut checked = CheckedTask::start(
+        0,
+        json!([startup, script("livenessProbe", "echo liveness >> runs; false", 2)]),
+    );
+    let reason = timeout(WAIT_MAX, checked.restarts.recv()).await.unwrap().unwrap();
+    assert_eq!(reason, "t: healthcheck: check \"livenessProbe\" unhealthy");
+    let runs = checked.sample.read("t/runs");
+    let later = runs.strip_prefix("startup\nstartup\nstartup\nliveness\n");
+    assert!(later.is_some_and(|later| !later.contains("startup")), "{runs}");
+
+    let mut checked = CheckedTask::start(0, json!([script(STARTUP_CHECK, "false", 2)]));
+    let reason = timeout(WAIT_MAX, checked.restarts.recv()).await.unwrap().unwrap();
+    assert_eq!(reason, "t: healthcheck: check \"startupProbe\" unhealthy");
+}
+
+/// Answers gRPC's health check: the server is serving, the service `sick` is not, and others are unknown.
+async fn health_service(
+    request: hyper::Request<hyper::body::Incoming>,
+) -> hyper::Result<hyper::Response<axum::body::Body>> {
+    assert_eq!(request.uri().path(), "/grpc.health.v1.Health/Check");
+    let status = match &request.collect().await?.to_bytes()[..] {
+        b"\0\0\0\0\0" => 1,
+        b"\0\0\0\0\x06\x0a\x04sick" => 2,
+        _ => {
+            return Ok(hyper::Response::builder()
+                .header("grpc-status", "5")
+                .body(Default::default())
+                .unwrap());
+        }
+    };
+    let trailers = hyper::HeaderMap::from_iter([("grpc-status".parse().unwrap(), 0.into())]);
+    let message = http_body_util::Full::new(bytes::Bytes::from(vec![0, 0, 0, 0, 2, 8, status]));
+    let body = message.with_trailers(std::future::ready(Some(Ok(trailers))));
+    Ok(hyper::Response::new(axum::body::Body::new(body)))
+}
+
+#[tokio::test]
+async fn a_grpc_check_passes_only_for_a_service_that_is_serving() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let port = listener.local_addr().unwrap().port();
+    tokio::spawn(async move {
+        while let Ok((socket, _)) = listener.accept().await {
+            let server = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
+            tokio::spawn(server.serve_connection(TokioIo::new(socket), hyper::service::service_fn(health_service)));
+        }
+    });
+    let checks =
+        ["", "sick", "other"].map(|service| json!({"Type": "grpc", "GRPCService": service, "Interval": HOUR_NS}));
+    let mut checked = CheckedTask::start(port, json!(checks));
+    let has_run = |health: &ServiceHealth| health.results.iter().filter(|one| one.timestamp_s > 0).count() == 3;
+    let results = checked.until(has_run).await.results;
+    assert_eq!(
+        Vec::from_iter(results.iter().map(|one| (one.status, &*one.output))),
+        [
+            (CheckStatus::Success, "nomad: grpc ok"),
+            (CheckStatus::Failure, "nomad: the server reports NOT_SERVING"),
+            (
+                CheckStatus::Failure,
+                "nomad: the server does not know the service \"other\""
+            ),
+        ]
+    );
+}
+
+#[tokio::test]
+async fn a_hook_reaches_no_port_but_those_of_its_allocation() {
+    let port = web_server(|_| ("200 OK".into(), Vec::new())).await;
+    let task = CheckedTask::start(port, json!([])).sample.running(1);
+    let call = |label: String| ServiceCheck {
+        kind: "http".into(),
+        port_label: label,
+        ..ServiceCheck::default()
+    };
+    assert_eq!(run_hook(&task, call("http".into())).await, Ok(()));
+    let refused = run_hook(&task, call(port.to_string())).await.unwrap_err();
+    assert!(refused.contains("the group has no port"), "{refused}");
 }

@@ -17,6 +17,7 @@ use rustix::mount::{MountFlags, UnmountFlags};
 
 use super::arguments::{EngineFlags, submitted};
 use super::options::ContainerOptions;
+use super::subpaths::{self, OpenedSubpath};
 use super::volume_files::VolumeContent;
 use crate::driver::WantedVolume;
 use crate::task::TaskContext;
@@ -51,6 +52,8 @@ struct ContainerMount {
     read_only: bool,
     /// A missing source is created as a folder.
     creates: bool,
+    /// The folder of the machine below which no link is followed on the way to the source.
+    beneath: Option<PathBuf>,
     /// Further options, in the engine's words.
     options: Vec<String>,
     content: VolumeContent,
@@ -63,6 +66,7 @@ impl ContainerMount {
             target: target.to_owned(),
             read_only,
             creates: false,
+            beneath: None,
             options: Vec::new(),
             content: VolumeContent::default(),
         }
@@ -134,6 +138,7 @@ impl ContainerMount {
             MountSource::Relative(_) => {}
             MountSource::Machine(_) => {
                 self.creates = options.flag("create_host_path")?;
+                self.beneath = options.text("beneath")?.map(PathBuf::from);
                 match options.text("propagation")? {
                     Some(mode) if !PROPAGATIONS.contains(&&*mode) => {
                         return Err(format!(
@@ -376,6 +381,25 @@ pub(super) fn pin_folder(task: &TaskContext, folder: &OwnedFd, pin_name: &str) -
     pin(folder, FileType::Directory, &place).map(|()| place)
 }
 
+/// The same for a subpath, which may be a file.
+pub(super) fn pin_subpath(task: &TaskContext, opened: &OpenedSubpath, pin_name: &str) -> io::Result<PathBuf> {
+    let place = super::task_files(task).join(PIN_FOLDER).join(pin_name);
+    pin(&opened.file, opened.kind, &place).map(|()| place)
+}
+
+/// Returns the path that the engine gets for a host path that must not leave the folder `root`. It blocks.
+fn resolve_beneath(task: &TaskContext, path: &Path, root: &Path, creates: bool, pin_name: &str) -> io::Result<PathBuf> {
+    if creates {
+        std::fs::create_dir_all(root)?;
+    }
+    let opened = subpaths::open(root, path.strip_prefix(root).map_err(io::Error::other)?, true)?;
+    match pin_subpath(task, &opened, pin_name) {
+        // A node without root may not mount. It can only check the path before the engine follows it.
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(path.to_owned()),
+        pinned => pinned,
+    }
+}
+
 /// Adds the flags of a task's mounts, and creates missing sources. `hosts` is its hosts file, if the agent writes that, and
 /// `volumes` has the engine's names of its volumes. It blocks.
 pub(super) fn add_flags(
@@ -405,6 +429,10 @@ pub(super) fn add_flags(
         }
         let source = match &mount.source {
             MountSource::Volume(_) if mount.content.has_subpath() => continue,
+            MountSource::Machine(path) if let Some(root) = &mount.beneath => {
+                let resolved = resolve_beneath(task, path, root, mount.creates, &index.to_string());
+                resolved.map_err(|error| format!("cannot mount the host path {path:?}: {error}"))?
+            }
             MountSource::Machine(path) => {
                 let mut found = std::fs::metadata(path).map(drop);
                 if mount.creates && found.is_err() {

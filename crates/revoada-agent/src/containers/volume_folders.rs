@@ -8,10 +8,11 @@ use std::io;
 use std::path::PathBuf;
 
 use revoada_scheduler::KEPT_FILES_EVENT;
+use rustix::fs::FileType;
 
 use super::arguments::EngineFlags;
 use super::engine::EngineClient;
-use super::{blocking, invalid, mounts, recoverable};
+use super::{blocking, invalid, mounts, recoverable, subpaths};
 use crate::driver::{TaskProgress, TaskSetupError, WantedVolume};
 use crate::task::TaskContext;
 
@@ -45,7 +46,17 @@ pub(super) async fn prepare(
                     mount.name
                 ))
             };
-            let (filled, mut flags) = (mount.content.fill(&root).map_err(failed)?, EngineFlags::default());
+            let mut flags = EngineFlags::default();
+            // The `subPath` of a Pod may also be a file that exists.
+            if task.spec.config.contains_key("pod")
+                && let Ok(opened) = subpaths::open(&root, subpath, false)
+                && opened.kind == FileType::RegularFile
+            {
+                let place = mounts::pin_subpath(&task, &opened, &format!("volume-{index}")).map_err(failed)?;
+                mounts::add_own(&place, &mount.target, mount.read_only, &mut flags).map_err(invalid)?;
+                return Ok((Vec::new(), flags));
+            }
+            let filled = mount.content.fill(&root).map_err(failed)?;
             if mount.content.has_subpath() {
                 let place = mounts::pin_folder(&task, filled.mounted.descriptor(), &format!("volume-{index}"));
                 mounts::add_own(&place.map_err(failed)?, &mount.target, mount.read_only, &mut flags)

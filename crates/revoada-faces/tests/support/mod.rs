@@ -35,6 +35,8 @@ impl ClusterAdmin for MadeUpCluster {
             cluster: ClusterSummary {
                 id: "native/homelab/solo".to_owned(),
                 name: "homelab".to_owned(),
+                api: None,
+                backend: None,
                 digest: "00".repeat(32).parse().unwrap(),
                 state: QuorumState::Formed,
                 revision: 7,

@@ -160,7 +160,8 @@ fn is_harmless_for_container(name: &str, value: &Value) -> bool {
         }
         "volumes" => all(&is_harmless_volume),
         "mount" | "mounts" => option_blocks(value).is_some_and(|mounts| mounts.into_iter().all(is_harmless_mount)),
-        "pod" => has_only(value, &|key, _| key == "no_new_privileges"),
+        // The hook runs in the container, or calls a port of its allocation.
+        "pod" => has_only(value, &|key, _| matches!(key, "no_new_privileges" | "pre_stop")),
         _ => HARMLESS_OPTIONS.split(' ').any(|harmless| harmless == name),
     }
 }

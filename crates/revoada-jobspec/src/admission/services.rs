@@ -91,7 +91,7 @@ fn check_check(check: &ServiceCheck, service: &ServiceSpec, found: &mut JobFindi
             !check.command.is_empty(),
             format_args!("script type must have a valid script path"),
         ),
-        kind @ ("http" | "tcp") => {
+        kind @ ("http" | "tcp" | "grpc") => {
             found.require(
                 !check.port_label.is_empty() || !service.port_label.is_empty(),
                 format_args!(
@@ -101,12 +101,12 @@ fn check_check(check: &ServiceCheck, service: &ServiceSpec, found: &mut JobFindi
             );
             let is_absolute = check.path.split('/').next().is_some_and(|first| first.ends_with(':'));
             found.require(
-                kind == "tcp" || !(check.path.is_empty() || is_absolute || check.path.contains(char::is_control)),
+                kind != "http" || !(check.path.is_empty() || is_absolute || check.path.contains(char::is_control)),
                 format_args!("http type must have a relative http path"),
             );
         }
         kind => found.refuse(format_args!(
-            "invalid check type ({kind:?}), must be one of tcp, http, script"
+            "invalid check type ({kind:?}), must be one of tcp, http, grpc, script"
         )),
     }
     if check.kind == "http" {

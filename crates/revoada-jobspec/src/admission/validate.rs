@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use revoada_core::go_syntax::{SECOND_NS, format_duration_ns};
 use revoada_scheduler::limits::JOB_ALLOCATIONS_MAX;
 use revoada_scheduler::{
-    DispatchSpec, GroupSpread, JobSpec, JobType, NodeAffinity, NodeConstraint, PeriodicSpec, ReschedulePolicy,
-    RestartPolicy, TaskGroup, UpdateStrategy,
+    DispatchSpec, GroupSpread, JobSpec, JobType, MATCHES_OPERATOR, NodeAffinity, NodeConstraint, PeriodicSpec,
+    ReschedulePolicy, RestartPolicy, TaskGroup, UpdateStrategy,
 };
 use serde_json::Value;
 
@@ -209,7 +209,7 @@ pub(super) fn check_placement(
         let problem = match affinity.weight {
             0 => Some("Affinity weight cannot be zero".to_owned()),
             ..-100 | 101.. => Some("Affinity weight must be within the range [-100,100]".to_owned()),
-            _ if affinity.operand.starts_with("distinct_") => {
+            _ if affinity.operand.starts_with("distinct_") || affinity.operand == MATCHES_OPERATOR => {
                 Some(format!("Unknown affinity operator {:?}", affinity.operand))
             }
             _ => comparison_problem(&affinity.l_target, &affinity.operand, &affinity.r_target),
@@ -271,7 +271,7 @@ fn comparison_problem(left: &str, operator: &str, right: &str) -> Option<String>
         "version" | "semver" => (!right.split(',').all(is_version_bound))
             .then(|| format!("Version constraint is invalid: Malformed constraint: {right}")),
         "=" | "==" | "is" | "!=" | "not" | "<" | "<=" | ">" | ">=" | "set_contains" | "set_contains_all"
-        | "set_contains_any" => right
+        | "set_contains_any" | MATCHES_OPERATOR => right
             .is_empty()
             .then(|| format!("Operator {operator:?} requires an RTarget")),
         _ => Some(format!("Unknown constraint type {operator:?}")),

@@ -1,9 +1,9 @@
-//! A container of a Pod as a task: its command, resources, security options, ports and probes.
+//! A container of a Pod as a task: its command, resources, security options and ports.
 
-use revoada_core::go_syntax::SECOND_NS;
 use revoada_core::quantity;
 use serde_json::{Value, json};
 
+use super::PodSupport;
 use super::environment::{PodEnvironment, SplitEnvironment, literal};
 use super::reader::{PodReader, is_label, scalar, seconds_ns};
 use crate::admission::{is_zero, items, text};
@@ -23,8 +23,6 @@ const POD_SECURITY_FIELDS: &str = "runAsUser:number runAsGroup:number runAsNonRo
     supplementalGroups:list seccompProfile:map sysctls:list ~fsGroupChangePolicy ~windowsOptions";
 const SECURITY_FIELDS: &str = "runAsUser:number runAsGroup:number runAsNonRoot:flag privileged:flag capabilities:map \
     allowPrivilegeEscalation:flag readOnlyRootFilesystem:flag seccompProfile:map ~windowsOptions";
-const PROBE_FIELDS: &str = "exec:map httpGet:map tcpSocket:map initialDelaySeconds:number periodSeconds:number \
-    timeoutSeconds:number failureThreshold:number ~successThreshold ~terminationGracePeriodSeconds";
 
 impl PodReader<'_> {
     /// Translates a container. The service of the first has the resource's name.
@@ -33,7 +31,7 @@ impl PodReader<'_> {
         self.fields(
             &container["lifecycle"],
             &self.at(&format!("{path}.lifecycle")),
-            "stopSignal:text",
+            "stopSignal:text preStop:map",
         );
         let name = text(&container["name"]);
         if !is_label(name) || is_zero(&container["image"]) {
@@ -66,6 +64,9 @@ impl PodReader<'_> {
             &format!("{path}.securityContext"),
             &mut config,
         );
+        if let Some(hook) = self.pre_stop(container, &format!("{path}.lifecycle.preStop")) {
+            config["pod"][0]["pre_stop"] = hook;
+        }
         if let Some(options) = config.as_object_mut() {
             options.retain(|_, option| !is_zero(option));
             // Without this value, a node pulls the tag `latest` at each start, as a kubelet does by default.
@@ -98,6 +99,7 @@ impl PodReader<'_> {
                 config[option] = "host".into();
             }
         }
+        self.warn_of_others_in(&self.pod["hostAliases"], &self.at("hostAliases"), "ip hostnames");
         let mut hosts = Vec::new();
         for alias in items(&self.pod["hostAliases"]) {
             for name in items(&alias["hostnames"]) {
@@ -129,6 +131,7 @@ impl PodReader<'_> {
         config["cap_add"] = own["capabilities"]["add"].clone();
         config["cap_drop"] = own["capabilities"]["drop"].clone();
         config["pod"] = json!([{"no_new_privileges": own["allowPrivilegeEscalation"] == false}]);
+        self.warn_of_others_in(&shared["sysctls"], &self.at("securityContext.sysctls"), "name value");
         config["sysctl"] = items(&shared["sysctls"])
             .iter()
             .map(|setting| (text(&setting["name"]), literal(&scalar(&setting["value"]))))
@@ -197,7 +200,7 @@ impl PodReader<'_> {
     }
 
     /// Adds a port of the Pod to its group, and returns the label.
-    fn add_port(&mut self, inside: &Value, outside: &Value, field: &str) -> String {
+    pub(super) fn add_port(&mut self, inside: &Value, outside: &Value, field: &str) -> String {
         let number = inside.as_u64().filter(|number| (1..=65_535).contains(number));
         if number.is_none() {
             self.refuse(
@@ -228,6 +231,26 @@ impl PodReader<'_> {
         label
     }
 
+    /// Opens a port of the Pod on a network of its node, for the protocol of this entry of `ports` and of earlier ones.
+    fn publish(&mut self, port: &Value, network: &str, field: &str) {
+        let Some(request) = self.ports.get_mut(&port["containerPort"].as_u64().unwrap_or_default()) else {
+            return;
+        };
+        let former = std::mem::replace(&mut request["HostNetwork"], network.into());
+        let protocol = if port["protocol"] == "UDP" { "udp" } else { "tcp" };
+        // A port without a protocol is open for both, and nodes of version 0.7.0 have no others.
+        if self.support == PodSupport::Full && !is_zero(&port["hostPort"]) {
+            let is_only_one = former.is_null() || request["Protocol"] == protocol;
+            request["Protocol"] = if is_only_one { protocol.into() } else { Value::Null };
+        }
+        if !former.is_null() && former != network {
+            self.refuse(
+                field,
+                format_args!("has a second hostIP for one containerPort, which is not supported by revoada"),
+            );
+        }
+    }
+
     fn services(&mut self, container: &Value, path: &str, name: &str, environment: &PodEnvironment) -> Option<Value> {
         let ports = items(&container["ports"]);
         if ports.len() > PORTS_MAX {
@@ -256,106 +279,19 @@ impl PodReader<'_> {
                     continue;
                 }
             };
-            if let Some(request) = self.ports.get_mut(&port["containerPort"].as_u64().unwrap_or_default()) {
-                request["HostNetwork"] = network.into();
-            }
+            self.publish(port, network, &field);
         }
         let probes = ["startupProbe", "readinessProbe", "livenessProbe"]
             .into_iter()
             .filter(|key| container[key].is_object());
         let checks: Vec<_> = probes
-            .map(|key| self.check(container, key, &format!("{path}.{key}"), environment))
+            .map(|key| self.probe(container, key, &format!("{path}.{key}"), environment))
             .collect();
         let name = format!("{name:.63}").replace('.', "-");
         (first.is_some() || !checks.is_empty()).then(
             || json!([{"Name": name.trim_end_matches('-'), "Provider": "nomad", "PortLabel": first, "Checks": checks}]),
         )
     }
-
-    fn check(&mut self, container: &Value, key: &str, field: &str, environment: &PodEnvironment) -> Value {
-        let probe = &container[key];
-        self.fields(probe, &self.at(field), PROBE_FIELDS);
-        let mut check = match (&probe["exec"], &probe["httpGet"], &probe["tcpSocket"]) {
-            (exec @ Value::Object(_), Value::Null, Value::Null) => {
-                let words = self.words(&exec["command"], environment);
-                json!({"Type": "script", "Command": words.first(), "Args": words.get(1..)})
-            }
-            (Value::Null, http @ Value::Object(_), Value::Null) => {
-                self.fields(
-                    http,
-                    &self.at(&format!("{field}.httpGet")),
-                    "path:text port:text scheme:text httpHeaders:list",
-                );
-                if !matches!(text(&http["scheme"]), "" | "HTTP" | "HTTPS") {
-                    self.warn(&format!("{field}.httpGet.scheme"), "has no effect: write HTTP or HTTPS");
-                }
-                http_check(http, &self.probed_port(container, &http["port"], field))
-            }
-            (Value::Null, Value::Null, tcp @ Value::Object(_)) => {
-                self.fields(tcp, &self.at(&format!("{field}.tcpSocket")), "port:text");
-                json!({"Type": "tcp", "PortLabel": self.probed_port(container, &tcp["port"], field)})
-            }
-            _ => {
-                self.refuse(field, format_args!("needs one of exec, httpGet and tcpSocket"));
-                json!({})
-            }
-        };
-        let failures = |probe: &Value| {
-            probe["failureThreshold"]
-                .as_u64()
-                .filter(|&count| count > 0)
-                .unwrap_or(3)
-        };
-        let period_ns = |probe: &Value| seconds_ns(&probe["periodSeconds"], 10).max(SECOND_NS);
-        check["Name"] = key.into();
-        check["Interval"] = period_ns(probe).into();
-        check["Timeout"] = seconds_ns(&probe["timeoutSeconds"], 1).max(SECOND_NS).into();
-        if key == "livenessProbe" {
-            // Failures do not count in the time that the startup probe allows.
-            let startup = &container["startupProbe"];
-            let starting_ns = if startup.is_object() {
-                period_ns(startup).saturating_mul(failures(startup))
-            } else {
-                0
-            };
-            let delays_ns =
-                seconds_ns(&probe["initialDelaySeconds"], 0) + seconds_ns(&startup["initialDelaySeconds"], 0);
-            check["CheckRestart"] = json!({"Limit": failures(probe), "Grace": starting_ns.saturating_add(delays_ns)});
-            check["OnUpdate"] = "ignore".into();
-        } else if key == "readinessProbe" || container["livenessProbe"].is_null() {
-            // Those of a startup probe only delay the liveness probe.
-            for name in ["initialDelaySeconds", "failureThreshold"] {
-                if probe[name].as_u64().is_some_and(|number| number > 0) {
-                    self.warn(&format!("{field}.{name}"), "has no effect");
-                }
-            }
-        }
-        check
-    }
-
-    fn probed_port(&mut self, container: &Value, port: &Value, field: &str) -> String {
-        let named = items(&container["ports"])
-            .iter()
-            .find(|declared| port.is_string() && declared["name"] == *port);
-        self.add_port(
-            named.map_or(port, |declared| &declared["containerPort"]),
-            &Value::Null,
-            field,
-        )
-    }
-}
-
-fn http_check(request: &Value, port: &str) -> Value {
-    let is_tls = request["scheme"] == "HTTPS";
-    let headers = items(&request["httpHeaders"]).iter();
-    let headers: Value = headers
-        .map(|header| (text(&header["name"]), vec![literal(&scalar(&header["value"]))]))
-        .collect();
-    let path = text(&request["path"]);
-    json!({
-        "Type": "http", "PortLabel": port, "Path": literal(&format!("/{}", path.strip_prefix('/').unwrap_or(path))),
-        "Protocol": if is_tls { "https" } else { "http" }, "TLSSkipVerify": is_tls, "Header": headers,
-    })
 }
 
 /// Converts a quantity of CPUs. One CPU reserves 1,000 MHz.

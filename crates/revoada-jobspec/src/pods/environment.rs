@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value, json};
 
 use super::reader::{PodDataSource, PodReader, scalar};
-use crate::admission::{items, text};
+use crate::admission::{is_zero, items, text};
 
 /// A part of a value.
 #[derive(Clone)]
@@ -55,6 +55,7 @@ impl PodReader<'_> {
         let suffix = match self.kind {
             "Pod" => return vec![PodTextPart::Literal(self.name.to_owned())],
             "StatefulSet" => "NOMAD_ALLOC_INDEX",
+            _ if self.is_indexed() => "NOMAD_ALLOC_INDEX",
             _ => "NOMAD_SHORT_ALLOC_ID",
         };
         vec![
@@ -66,9 +67,19 @@ impl PodReader<'_> {
     /// Reads `envFrom` and `env`.
     pub(super) fn environment(&mut self, container: &Value, path: &str) -> PodEnvironment {
         let mut environment = PodEnvironment::new();
+        if self.is_indexed() {
+            let index = PodTextPart::OfNode("NOMAD_ALLOC_INDEX".to_owned());
+            environment.insert("JOB_COMPLETION_INDEX".to_owned(), vec![index]);
+        }
         for (at, from) in items(&container["envFrom"]).iter().enumerate() {
             let field = format!("{path}.envFrom[{at}]");
             self.fields(from, &self.at(&field), "prefix:text configMapRef:map secretRef:map");
+            for key in ["configMapRef", "secretRef"] {
+                self.warn_of_others(&from[key], &self.at(&format!("{field}.{key}.")), "name optional");
+            }
+            if from["secretRef"].is_object() && from["configMapRef"].is_object() {
+                self.warn(&format!("{field}.configMapRef"), "has no effect beside secretRef");
+            }
             let source = match &from["secretRef"] {
                 Value::Null => PodDataSource::new("ConfigMap", &from["configMapRef"]),
                 reference => PodDataSource::new("Secret", reference),
@@ -83,6 +94,9 @@ impl PodReader<'_> {
         for (at, variable) in items(&container["env"]).iter().enumerate() {
             let field = format!("{path}.env[{at}]");
             self.fields(variable, &self.at(&field), "name:text value:text valueFrom:map");
+            if !variable["valueFrom"].is_null() && !is_zero(&variable["value"]) {
+                self.warn(&format!("{field}.value"), "has no effect beside valueFrom");
+            }
             let parts = match &variable["valueFrom"] {
                 Value::Null => Some(self.expand(&scalar(&variable["value"]), &environment, false)),
                 from => self.value_from(from, &format!("{field}.valueFrom")),
@@ -100,6 +114,7 @@ impl PodReader<'_> {
         );
         for (kind, key) in [("ConfigMap", "configMapKeyRef"), ("Secret", "secretKeyRef")] {
             if from[key].is_object() {
+                self.warn_of_others(&from[key], &self.at(&format!("{field}.{key}.")), "name key optional");
                 let part = self.entry(PodDataSource::new(kind, &from[key]), text(&from[key]["key"]), field)?;
                 return Some(vec![part]);
             }

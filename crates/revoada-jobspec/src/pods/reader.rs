@@ -11,13 +11,32 @@ use revoada_scheduler::limits::JOB_BYTES_MAX;
 use serde_json::Value;
 
 use super::environment::PodTextPart;
-use super::{DocumentReference, ReferencedDocuments};
-use crate::admission::{JobFindings, is_zero, text};
+use super::{DocumentReference, PodSupport, ReferencedDocuments};
+use crate::admission::{JobFindings, is_zero, items, text};
 
 /// The most text that a translation may copy from ConfigMaps, Secrets and `$(NAME)`.
 const COPIED_BYTES_MAX: usize = 4 * JOB_BYTES_MAX;
 /// The cost of a copy beside its text.
 const COPY_BYTES_MIN: usize = 64;
+
+/// The object with the `metadata` and the `spec` of a resource's Pods.
+pub(super) struct PodTemplate<'a> {
+    pub object: &'a Value,
+    /// Its path in the resource, with a dot at the end unless it is empty.
+    pub path: &'static str,
+}
+
+impl<'a> PodTemplate<'a> {
+    pub(super) fn of(resource: &'a Value) -> Self {
+        let path = match text(&resource["kind"]) {
+            "Pod" => "",
+            "CronJob" => "spec.jobTemplate.spec.template.",
+            _ => "spec.template.",
+        };
+        let object = path.split_terminator('.').fold(resource, |object, key| &object[key]);
+        Self { object, path }
+    }
+}
 
 /// A resource that is being translated.
 pub(super) struct PodReader<'a> {
@@ -25,6 +44,7 @@ pub(super) struct PodReader<'a> {
     pub kind: &'a str,
     pub name: &'a str,
     pub job_id: String,
+    pub support: PodSupport,
     /// The Pod's `metadata`.
     pub metadata: &'a Value,
     /// The Pod's `spec`.
@@ -63,7 +83,8 @@ impl<'a> PodDataSource<'a> {
 }
 
 impl<'a> PodReader<'a> {
-    pub(super) fn new(resource: &'a Value, template: &'a Value, referenced: &'a ReferencedDocuments) -> Self {
+    pub(super) fn new(resource: &'a Value, referenced: &'a ReferencedDocuments, support: PodSupport) -> Self {
+        let PodTemplate { object: template, path } = PodTemplate::of(resource);
         let (kind, name) = (text(&resource["kind"]), text(&resource["metadata"]["name"]));
         Self {
             resource,
@@ -72,7 +93,8 @@ impl<'a> PodReader<'a> {
             job_id: format!("{}-{name}", kind.to_lowercase()),
             metadata: &template["metadata"],
             pod: &template["spec"],
-            path: if kind == "Pod" { "spec" } else { "spec.template.spec" }.to_owned(),
+            path: format!("{path}spec"),
+            support,
             ports: BTreeMap::new(),
             has_data: false,
             secrets: StringMap::new(),
@@ -95,6 +117,32 @@ impl<'a> PodReader<'a> {
     /// Warns of a field of the Pod's `spec`.
     pub(super) fn warn(&mut self, field: &str, reason: &str) {
         self.found.warn(format_args!("{}.{field} {reason}", self.path));
+    }
+
+    /// Refuses a field of the Pod's `spec` while the cluster may have nodes that would misread it.
+    pub(super) fn require_upgrade(&mut self, field: &str) {
+        if self.support == PodSupport::BeforeUpgrade {
+            self.refuse(
+                field,
+                format_args!("needs a finished upgrade; run `revoada upgrade finish` first"),
+            );
+        }
+    }
+
+    /// Warns of the fields of an object that `known` does not name. `prefix` is its path, with a dot unless it is empty.
+    pub(super) fn warn_of_others(&mut self, object: &Value, prefix: &str, known: &str) {
+        for (name, value) in object.as_object().into_iter().flatten() {
+            if !is_zero(value) && !known.split(' ').any(|field| field == name) {
+                self.found.warn(format_args!("{prefix}{name} has no effect"));
+            }
+        }
+    }
+
+    /// The same for each object of the list at `path`.
+    pub(super) fn warn_of_others_in(&mut self, list: &Value, path: &str, known: &str) {
+        for (at, object) in items(list).iter().enumerate() {
+            self.warn_of_others(object, &format!("{path}[{at}]."), known);
+        }
     }
 
     /// Checks the fields of an object, and refuses those that `known` lacks.

@@ -1,3 +1,6 @@
+mod batch;
+mod features;
+
 use revoada_scheduler::JobDocument;
 
 use super::*;
@@ -9,6 +12,10 @@ fn yaml(text: &str) -> Value {
 }
 
 fn translate(resource: &Value) -> Result<PodJob, InvalidJob> {
+    translate_with(resource, PodSupport::Full)
+}
+
+fn translate_with(resource: &Value, support: PodSupport) -> Result<PodJob, InvalidJob> {
     let documents = [
         (
             "ConfigMap",
@@ -18,7 +25,7 @@ fn translate(resource: &Value) -> Result<PodJob, InvalidJob> {
         ("Secret", "login", json!({"data": {"password": "aHVudGVyMg=="}})),
     ];
     let referenced = documents.map(|(kind, name, document)| (DocumentReference::new(kind, name), document));
-    job_of_resource(resource, &referenced.into())
+    job_of_resource(resource, &referenced.into(), support)
 }
 
 fn admitted(resource: &Value) -> JobDocument {
@@ -154,8 +161,20 @@ fn a_field_that_would_not_do_what_it_says_gets_a_warning() {
             "failureThreshold has no effect",
         ),
         (
-            "startupProbe: {tcpSocket: {port: 80}, failureThreshold: 6}",
-            "failureThreshold has no effect",
+            "startupProbe: {exec: {command: [a], args: [b]}}",
+            "startupProbe.exec.args has no effect",
+        ),
+        (
+            "lifecycle: {preStop: {tcpSocket: {port: 80}}}",
+            "preStop.tcpSocket has no effect",
+        ),
+        (
+            "envFrom: [{secretRef: {name: a, key: b}}]",
+            "envFrom[0].secretRef.key has no effect",
+        ),
+        (
+            "env: [{name: A, value: a, valueFrom: {secretKeyRef: {name: a, key: b}}}]",
+            "env[0].value has no effect",
         ),
         (
             "env: [{name: A, valueFrom: {fieldRef: {fieldpath: metadata.name}}}]",
@@ -169,6 +188,7 @@ fn a_field_that_would_not_do_what_it_says_gets_a_warning() {
     for (kind, strategy) in [
         ("Deployment", "strategy: {type: Recreate}"),
         ("Deployment", "strategy: {rollingUpdate: {maxUnavailable: 0}}"),
+        ("Deployment", "strategy: {rollingUpdate: {maxSurge: 2}}"),
         ("StatefulSet", "updateStrategy: {rollingUpdate: {maxUnavailable: 2}}"),
     ] {
         let spec = format!("{{replicas: 3, {strategy}, template: {template}}}");
@@ -256,7 +276,8 @@ fn fields_that_cannot_be_honoured_are_refused_by_name() {
             "volumeMounts: [{name: v, mountPath: /v, subPath: ../x}]",
             "relative subPath",
         ),
-        ("", "lifecycle: {preStop: {}}", "lifecycle.preStop is not supported"),
+        ("", "lifecycle: {postStart: {}}", "lifecycle.postStart is not supported"),
+        ("", "lifecycle: {preStop: {}}", "lifecycle.preStop needs one of"),
         (
             "",
             "envFrom: [{secretRef: {name: other}}]",

@@ -58,6 +58,7 @@ impl<'a> PodReader<'a> {
                 ("persistentVolumeClaim", "claimName:text readOnly:flag"),
             ] {
                 self.fields(&volume[kind], &format!("{path}.{kind}"), known);
+                self.warn_of_others_in(&volume[kind]["items"], &format!("{path}.{kind}.items"), "key path mode");
             }
         }
         for (at, claim) in items(&self.resource["spec"]["volumeClaimTemplates"]).iter().enumerate() {
@@ -67,6 +68,14 @@ impl<'a> PodReader<'a> {
                 &path,
                 "accessModes:list volumeMode:text ~resources ~storageClassName",
             );
+            if items(&claim["spec"]["accessModes"])
+                .iter()
+                .any(|mode| mode != "ReadWriteOnce")
+            {
+                self.found.warn(format_args!(
+                    "{path}.accessModes has no effect: a volume is on one node, where any Pod can write to it"
+                ));
+            }
             self.found.require(
                 claim["spec"]["volumeMode"] != "Block",
                 format_args!("{path}.volumeMode Block is not supported by revoada"),
@@ -128,7 +137,6 @@ impl<'a> PodReader<'a> {
         };
         if is_template || claim.is_object() {
             let source = match text(&claim["claimName"]) {
-                _ if !below.is_empty() => return Err("has a subPath in a claim, which is not supported by revoada"),
                 _ if is_template => format!("{name}-{}-${{NOMAD_ALLOC_INDEX}}", self.name),
                 claim if claim.split('.').all(is_label) => claim.to_owned(),
                 _ => return Err("has a volume whose claimName is not a DNS name"),
@@ -141,9 +149,13 @@ impl<'a> PodReader<'a> {
                     "adds the group to the containers, but does not change the group of a claim's files",
                 );
             }
-            mounts
-                .blocks
-                .push(json!({"type": "volume", "source": source, "target": target, "readonly": is_read_only}));
+            let mut block = json!({"type": "volume", "source": source, "target": target, "readonly": is_read_only});
+            let subpath = Vec::from_iter(below.split('/').filter(|name| !matches!(*name, "" | "."))).join("/");
+            if !subpath.is_empty() {
+                self.require_upgrade(&format!("{field}.subPath"));
+                block["volume_options"] = json!([{"subpath": subpath}]);
+            }
+            mounts.blocks.push(block);
             return Ok(());
         }
         if volume["hostPath"].is_object() {
@@ -251,9 +263,14 @@ fn host_mount(volume: &Value, source: &str, mount: &Value) -> Result<Value, &'st
         "Bidirectional" => "rshared",
         _ => "rprivate",
     };
+    let mut options = json!({"create_host_path": creates, "propagation": propagation});
+    if !text(&mount["subPath"]).is_empty() {
+        // The node follows no link below this folder.
+        options["beneath"] = volume["path"].clone();
+    }
     Ok(json!({
         "type": "bind", "source": source, "target": mount["mountPath"], "readonly": mount["readOnly"] == true,
-        "bind_options": [{"create_host_path": creates, "propagation": propagation}],
+        "bind_options": [options],
     }))
 }
 

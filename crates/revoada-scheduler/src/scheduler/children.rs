@@ -9,8 +9,8 @@ use serde_json::Value;
 use super::evaluations::EvaluationCause;
 use super::submissions::edited;
 use crate::{
-    ChildrenSummary, DispatchSpec, JobDocument, JobRecord, JobSpec, JobStatus, JobVersion, NamespacedName, StringMap,
-    WorkOutcome, WorkRefused, WorkState, limits,
+    ChildrenSummary, DispatchSpec, JobDocument, JobRecord, JobSpec, JobStatus, JobVersion, META_REPLACES_LAUNCHES,
+    NamespacedName, StringMap, WorkOutcome, WorkRefused, WorkState, limits,
 };
 use revoada_core::go_syntax::SECOND_NS;
 
@@ -222,6 +222,7 @@ impl WorkState {
         }
         match scheduled_ns {
             Some(time_ns) if !self.take_turn(key, &parent.job, time_ns) => return Ok(WorkOutcome::default()),
+            Some(_) if parent.job.meta.contains_key(META_REPLACES_LAUNCHES) => self.stop_launches(key, false),
             Some(_) => {}
             None => self.check_forced_launch(key, &parent.job)?,
         }
@@ -238,6 +239,17 @@ impl WorkState {
             ..JobVersion::default()
         });
         Ok(self.evaluate_job(&child, EvaluationCause::PERIODIC))
+    }
+
+    /// Stops the launches of a periodic job that have not ended. With `purge`, it forgets all its launches.
+    pub(super) fn stop_launches(&mut self, key: &NamespacedName, purge: bool) {
+        let launches = self.jobs_with_prefix(&key.namespace, format!("{}/periodic-", key.name));
+        let chosen = launches.filter(|launch| purge || launch.status != JobStatus::Dead);
+        for launch in chosen.map(|launch| launch.key.clone()).collect::<Vec<_>>() {
+            if self.parent_of(&launch).as_ref() == Some(key) {
+                self.deregister(&launch, purge, false, String::new());
+            }
+        }
     }
 
     /// Uses up a time of a schedule. Returns false if it was used before, or if its launch is skipped.

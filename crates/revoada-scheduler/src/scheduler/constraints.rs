@@ -7,7 +7,7 @@ use std::fmt;
 use regex_lite::Regex;
 
 use super::version_ranges::is_in_range;
-use crate::WorkNode;
+use crate::{CONDITION_SEPARATOR, MATCHES_OPERATOR, TERM_SEPARATOR, WorkNode};
 
 /// A comparison of two targets, prepared for many nodes.
 pub(super) struct NodeCondition {
@@ -16,6 +16,8 @@ pub(super) struct NodeCondition {
     right: String,
     /// The expression of `regexp`, if that is the same on all nodes.
     expression: Option<Regex>,
+    /// The terms of [`MATCHES_OPERATOR`].
+    terms: Vec<Vec<NodeCondition>>,
 }
 
 impl NodeCondition {
@@ -26,12 +28,33 @@ impl NodeCondition {
             operator: operator.to_owned(),
             right: right.to_owned(),
             expression: is_fixed_expression.then(|| Regex::new(right).ok()).flatten(),
+            terms: match operator {
+                MATCHES_OPERATOR => right.split(TERM_SEPARATOR).map(Self::of_term).collect(),
+                _ => Vec::new(),
+            },
         }
+    }
+
+    /// Reads the conditions of a term. It compiles no regular expression, because nobody has checked its size.
+    fn of_term(term: &str) -> Vec<Self> {
+        let condition = |text: &str| {
+            let mut words = text.splitn(3, ' ');
+            let [left, operator, right] = std::array::from_fn(|_| words.next().unwrap_or_default().to_owned());
+            Self {
+                left,
+                operator,
+                right,
+                expression: None,
+                terms: Vec::new(),
+            }
+        };
+        term.split(CONDITION_SEPARATOR).map(condition).collect()
     }
 
     pub fn holds_on(&self, node: &WorkNode) -> bool {
         let (left, right) = (resolve_target(&self.left, node), resolve_target(&self.right, node));
         match (self.operator.as_str(), left.as_deref(), right.as_deref()) {
+            (MATCHES_OPERATOR, ..) => self.terms.iter().any(|term| term.iter().all(|one| one.holds_on(node))),
             ("is_set", left, _) => left.is_some(),
             ("is_not_set", left, _) => left.is_none(),
             ("!=" | "not", left, right) => left != right,

@@ -5,6 +5,7 @@
 //! marks every job. Rejected: a step for each kind of event, which has to be right for every order of events.
 
 mod assignments;
+mod batch_limits;
 mod children;
 mod commands;
 mod constraints;

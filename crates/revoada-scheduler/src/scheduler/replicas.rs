@@ -55,7 +55,7 @@ impl JobPass<'_> {
             replicas.fallback = Some(self.version_before_canaries(group, allocations));
             self.place_canaries(&mut replicas, canaries);
         }
-        for index in 0..group.count {
+        for index in self.admitted_indexes(&mut replicas.pass, &mut replicas.instances) {
             self.fill(&mut replicas, index);
         }
         if canaries > 0 {

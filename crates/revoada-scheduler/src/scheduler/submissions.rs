@@ -200,6 +200,12 @@ impl WorkState {
             }
         }
         check_size(&job)?;
+        if let Some(part) = job.part_unknown_before_0_8().filter(|_| !self.records_volumes()) {
+            return Err(WorkRefused::Invalid(format!(
+                "job {:?} has {part}, which older nodes cannot run; run `revoada upgrade finish` first",
+                job.id
+            )));
+        }
         let binds_image_volumes = self.records_volumes()
             && job.kind == JobType::Service
             && job.task_groups.iter().any(|group| keeps_image_volumes(&job, group));
@@ -276,6 +282,10 @@ impl WorkState {
         let Some(newest) = self.newest_version(key).cloned() else {
             return WorkOutcome::default();
         };
+        // As in Kubernetes, the Jobs of a CronJob are deleted with it.
+        if purge && self.get::<JobRecord>(key).is_some_and(|job| job.resource.is_some()) {
+            self.stop_launches(key, true);
+        }
         if !purge {
             self.submit_if_changed(JobVersion {
                 stop: true,

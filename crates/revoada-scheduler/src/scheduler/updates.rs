@@ -1,6 +1,6 @@
 //! The changes of a job that a running allocation can follow, and those that need a new one.
 
-use crate::{JobSpec, META_RESTART, TaskGroup, TaskSpec};
+use crate::{JobSpec, META_FAILURES_MAX, META_RESTART, TaskGroup, TaskSpec};
 
 /// Returns true if running allocations of a group have to be replaced to get from one version of a job to another.
 pub fn needs_new_allocations(old: &JobSpec, new: &JobSpec, group: &str) -> bool {
@@ -37,8 +37,12 @@ fn runs_the_same(before: &TaskSpec, after: &TaskSpec) -> bool {
         && before.dispatch_payload == after.dispatch_payload
 }
 
-/// Returns true if [`META_RESTART`] lets all main tasks of a group end, so that its allocations are not replaced then.
+/// Returns true if [`META_RESTART`] lets all main tasks of a group end, so that its allocations are not replaced then. A
+/// group with a limit of failures is tried again up to that limit.
 pub(super) fn may_end(group: &TaskGroup) -> bool {
+    if group.meta.contains_key(META_FAILURES_MAX) {
+        return false;
+    }
     group.tasks.iter().filter(|task| task.lifecycle.is_none()).all(|task| {
         let rule = task.meta.get(META_RESTART).or_else(|| group.meta.get(META_RESTART));
         rule.is_some_and(|rule| rule == "on-failure" || rule == "never")

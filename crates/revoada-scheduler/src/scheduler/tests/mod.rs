@@ -5,6 +5,7 @@ mod exclusive;
 mod host_paths;
 mod operators;
 mod pinned;
+mod pods;
 mod properties;
 mod relocation;
 mod speed;

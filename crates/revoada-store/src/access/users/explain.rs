@@ -49,6 +49,9 @@ impl AccessControl {
         mut question: PermissionQuestion,
     ) -> Result<PermissionAnswer, StoreError> {
         question.normalize();
+        if question.user.is_empty() {
+            question.user = caller.user().to_string();
+        }
         let state = self.newest().await?;
         let standing = caller.standing_in(&state)?;
         let is_own = question.user == **caller.user();

@@ -195,7 +195,7 @@ pub struct TokenRevocation {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PermissionQuestion {
-    /// The user.
+    /// The user; empty for the caller.
     pub user: String,
     /// The verb.
     pub verb: AccessVerb,

@@ -7,6 +7,7 @@ mod exclusive;
 mod files;
 mod mistakes;
 mod nomad;
+mod pods;
 pub mod rig;
 mod stale;
 mod switching;

@@ -3,6 +3,8 @@
 use serde_json::{Value, json};
 
 use super::JobsRig;
+use super::rig::succeeds;
+use crate::support::{PATIENCE, program, until};
 
 const POD: &str =
     "{apiVersion: v1, kind: Pod, metadata: {name: old}, spec: {containers: [{name: a, image: localhost/a}]}}";
@@ -43,4 +45,42 @@ async fn a_pod_from_before_the_switch_runs_only_when_it_is_applied_again() {
         String::from_utf8_lossy(&watch.stderr).contains("omits the scheduler's jobs"),
         "{watch:?}"
     );
+    a_user_of_one_namespace_finds_the_jobs_and_leaves_no_false_refusal(&rig).await;
+}
+
+/// Such a user may not read the declaration, and the cluster's id still names its former API.
+async fn a_user_of_one_namespace_finds_the_jobs_and_leaves_no_false_refusal(rig: &JobsRig) {
+    let creation = ["token", "create", "--as", "dana", "--role", "edit", "-n", "default"];
+    let token = rig.command(0, &creation).output().unwrap().stdout;
+    let token = rig.file("dana.token", &String::from_utf8(token).unwrap());
+    let config = &rig.cluster.nodes[0].config;
+    let dana = |words: &[&str]| {
+        let mut command = std::process::Command::new(program());
+        command.args([
+            "--endpoint",
+            &format!("https://{}", config.http.as_ref().unwrap().listen),
+        ]);
+        command
+            .arg("--ca")
+            .arg(config.folder.join("http.crt"))
+            .arg("--token")
+            .arg(&token);
+        command.args(words).current_dir(rig.cluster.path()).output().unwrap()
+    };
+    until("the node serves HTTPS", PATIENCE, async || {
+        let status = dana(&["status"]);
+        status.status.success().then_some(()).ok_or(format!("{status:?}"))
+    })
+    .await;
+    rig.file("own.yaml", &POD.replace("name: old", "name: own, namespace: default"));
+    for command in ["job list", "job status pod/old", "apply -f own.yaml", "upgrade status"] {
+        succeeds(dana(&Vec::from_iter(command.split(' '))));
+    }
+    assert_eq!(dana(&["get", "Secret", "payroll", "-n", "prod"]).status.code(), Some(5));
+    let log = until("the real refusal is recorded", PATIENCE, async || {
+        let log = rig.revoada(0, &["audit", "--user", "dana"]);
+        log.contains("payroll").then(|| log.clone()).ok_or(log)
+    })
+    .await;
+    assert_eq!(log.matches("denied").count(), 1, "{log}");
 }

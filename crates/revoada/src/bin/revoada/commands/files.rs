@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use revoada::client::message::{GetResource, Target};
 use revoada_bridges::nomad::document::from_job_file;
 use revoada_bridges::systemd::document;
+use revoada_core::access::{AccessRequest, AccessVerb, resource_of_kind};
 use revoada_core::declaration::is_declaration;
 use revoada_core::resource::{ManifestError, Resource, ResourceFormat, decode_text, parse_documents};
 use revoada_jobspec::compose::is_compose_file;
@@ -20,6 +21,7 @@ use serde_json::Value;
 use super::job::compose_document::ComposeDocument;
 use super::job::input::{ComposeArguments, is_job_file};
 use super::recognize::{InputFile, foreign_yaml, is_in_folder, recognize};
+use crate::commands::permissions;
 use crate::connect::CommandContext;
 use crate::failure::CliError;
 
@@ -273,6 +275,16 @@ pub async fn keep_drop_in_names(context: &CommandContext, resources: &mut [Resou
             format: Some(ResourceFormat::Json),
             ..GetResource::default()
         };
+        let read = AccessRequest {
+            verb: AccessVerb::Get,
+            group: document::GROUP,
+            resource: &resource_of_kind(document::DROP_IN),
+            namespace: "",
+            name: short,
+        };
+        if !permissions::may(context, read).await {
+            continue;
+        }
         // Any error is that of the request that follows.
         let Ok(got) = context.call(async |client| client.get(&request).await).await else {
             continue;

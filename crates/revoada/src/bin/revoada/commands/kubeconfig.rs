@@ -6,12 +6,14 @@ use std::time::{Duration, SystemTime};
 use clap::{Args, Subcommand};
 use revoada::node::{CertsStatus, KUBECONFIG_EXTENSION, KubeconfigMade, KubeconfigWanted};
 use revoada::store::admin::kubernetes::UserKubeconfigWanted;
+use revoada_core::access::{AccessVerb, cluster_resource};
 use revoada_core::error::ErrorKind;
 use revoada_core::text::shell_word;
 use revoada_net::durable_file::{self, FileReaders};
 use serde_json::{Value, json};
 
 use super::files;
+use crate::commands::permissions;
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::output::note;
@@ -146,6 +148,7 @@ async fn certs_for(context: &CommandContext, server_name: Option<&str>) -> Resul
 async fn warn_of_rotation(context: &CommandContext, text: &str) {
     if !context.out.is_json()
         && let Some((made, server_name)) = made(text.as_bytes())
+        && permissions::may_in_cluster(context, AccessVerb::Get, cluster_resource::CERTIFICATES).await
         && let Ok(certs) = certs_for(context, server_name.as_deref()).await
         && let Some(warning) = rotation_warning(&made, &certs)
     {

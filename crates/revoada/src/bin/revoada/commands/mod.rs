@@ -47,6 +47,7 @@ pub mod members;
 pub mod migrate;
 pub mod node;
 mod node_logs;
+mod permissions;
 pub mod pods;
 pub mod process;
 pub mod program_logs;

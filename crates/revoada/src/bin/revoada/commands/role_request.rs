@@ -5,6 +5,7 @@ use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use revoada_core::access::{AccessRequest, AccessVerb, cluster_resource};
 use revoada_core::error::ErrorKind;
 use revoada_core::text::counted;
 use revoada_store::access::users::OperatorTokenState;
@@ -229,9 +230,15 @@ fn is_token_withdrawn(error: &CliError) -> bool {
 
 /// Returns none if the cluster does not answer in time, or this user may not list users.
 async fn accepts_operator_token(context: &CommandContext) -> Option<bool> {
-    let users = context.call(async |client| client.users().await);
+    let users =
+        context.call(
+            async |client| match client.may(AccessRequest::of_cluster(AccessVerb::List, "users")).await {
+                true => client.users().await.map(Some),
+                false => Ok(None),
+            },
+        );
     match tokio::time::timeout(TOKEN_CHECK_LIMIT, users).await.ok()? {
-        Ok(users) => Some(users.operator == OperatorTokenState::Valid),
+        Ok(users) => Some(users?.operator == OperatorTokenState::Valid),
         // This command may use that very token.
         Err(error) => (error.kind() == ErrorKind::Unauthenticated).then_some(false),
     }
@@ -250,11 +257,17 @@ async fn warn_of_consequences(context: &CommandContext, voters_before: u64) {
             "warning: the cluster now has {voters} instead of {voters_before}, until another node joins"
         ));
     }
-    if client.certs().await.is_ok_and(|certs| !certs.authorities.is_empty()) {
+    let may = |verb, resource| client.may(AccessRequest::of_cluster(verb, resource));
+    if may(AccessVerb::Get, cluster_resource::CERTIFICATES).await
+        && client.certs().await.is_ok_and(|certs| !certs.authorities.is_empty())
+    {
         note(
             "warning: if the node had the Kubernetes CAs, all kubeconfigs stop working in two hours: see `revoada \
              certs status`",
         );
+    }
+    if !may(AccessVerb::List, cluster_resource::CONTENT).await {
+        return;
     }
     let files = client.files().await.unwrap_or_default();
     if let count @ 1.. = files.iter().filter(|file| file.copies == 0).count() {

@@ -399,6 +399,8 @@ pub mod tests {
             cluster: ClusterSummary {
                 id: "native/homelab-3node/pair".to_owned(),
                 name: "homelab".to_owned(),
+                api: None,
+                backend: None,
                 digest: revoada_core::Digest::default(),
                 state: QuorumState::Formed,
                 revision: 42,

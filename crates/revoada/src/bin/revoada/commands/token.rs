@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use revoada_core::access::OPERATOR;
+use revoada_core::access::{AccessVerb, OPERATOR};
 use revoada_core::error::ErrorKind;
 use revoada_core::text::shell_word;
 use revoada_core::timestamp::Timestamp;
@@ -13,6 +13,7 @@ use serde_json::json;
 
 use super::api_token;
 use super::user::{GrantedRoleArguments, describe_roles, with_list_hint};
+use crate::commands::permissions;
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::output::{OutputDevice, printable};
@@ -185,6 +186,9 @@ async fn create(context: &CommandContext, creation: &TokenCreation) -> Result<()
 
 /// Returns the roles of a user; none if the user does not exist, or the caller may not list users.
 async fn roles_of(context: &CommandContext, name: &str) -> Option<Vec<BoundRole>> {
+    if !permissions::may_in_cluster(context, AccessVerb::List, "users").await {
+        return None;
+    }
     let users = context.call(async |client| client.users().await).await.ok()?;
     users
         .items

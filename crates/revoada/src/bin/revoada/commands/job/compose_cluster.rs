@@ -7,6 +7,7 @@ use revoada_core::error::ErrorKind;
 use revoada_jobspec::compose::ComposeCluster;
 
 use super::api::NamedJob;
+use crate::commands::permissions;
 use crate::connect::CommandContext;
 use crate::failure::CliError;
 
@@ -25,7 +26,7 @@ pub async fn ask(context: &CommandContext, named: &NamedJob) -> Result<ComposeCl
             .volumes
             .extend(tasks.flat_map(JobTask::volumes).map(str::to_owned));
     }
-    if cluster.is_upgraded {
+    if cluster.is_upgraded && permissions::may_list_volumes(context, &named.namespace).await {
         // Volumes outlive their job. For a user who may not list them, the stored job has to do.
         let request = NomadRequest::get(&["revoada", "volumes"]);
         match named.call::<Vec<VolumeStub>>(context, request).await {

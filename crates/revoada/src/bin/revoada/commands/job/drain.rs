@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use revoada::client::nomad::NomadRequest;
 use revoada::client::nomad_answers::Allocation;
+use revoada_core::access::{AccessVerb, cluster_resource};
 use revoada_core::error::ErrorKind;
 use revoada_core::roles::NodeState;
 use revoada_core::text::{counted, shell_word};
@@ -17,6 +18,7 @@ use tokio::time::Instant;
 
 use super::api;
 use super::runners::WorkRunners;
+use crate::commands::permissions;
 use crate::connect::CommandContext;
 use crate::failure::CliError;
 use crate::output::{note, printable};
@@ -73,6 +75,12 @@ impl DrainProgress {
         let mut progress = Self::default();
         if !WorkRunners::of(context).await?.has_jobs() {
             return Ok(progress);
+        }
+        if !permissions::may_in_cluster(context, AccessVerb::Get, cluster_resource::NODES).await {
+            return Err(CliError::new(
+                ErrorKind::Denied,
+                "you may not read the scheduler's nodes",
+            ));
         }
         let nodes = api::nodes(context).await?;
         // A node that is down reports the end of no allocation.

@@ -33,12 +33,14 @@ use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use revoada::client::nomad::NomadRequest;
 use revoada::client::nomad_answers::{Job, JobChange, JobStub, NodeStub, ReleasedData};
+use revoada_core::access::{AccessVerb, cluster_resource};
 use revoada_core::error::ErrorKind;
 use revoada_core::text::counted;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
 use super::target::NamespaceFilterArguments;
+use crate::commands::permissions;
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::output::{OutputFormat, note, printable};
@@ -349,7 +351,8 @@ async fn restart(context: &CommandContext, job: &NamedJob, group: Option<&str>, 
 
 /// Returns the id of a node, or else its name: the server knows a removed node by the data that it has.
 async fn node_id(context: &CommandContext, node: &str) -> Result<String, CliError> {
-    if node.parse::<revoada_scheduler::WorkId>().is_ok() {
+    let is_id = node.parse::<revoada_scheduler::WorkId>().is_ok();
+    if is_id || !permissions::may_in_cluster(context, AccessVerb::Get, cluster_resource::NODES).await {
         return Ok(node.to_owned());
     }
     let nodes = api::nodes(context).await?;

@@ -1,12 +1,15 @@
 //! Decides whether anything in a cluster runs a resource.
 //!
-//! The declaration says so: its API, and its backend. Kubernetes on the nodes reads its own keys and not the resources of the
+//! The declaration says so: its API, and its backend. The status names both, because not every user may read the declaration.
+//! Kubernetes on the nodes reads its own keys and not the resources of the
 //! native API, so it runs none of them. Rejected: waiting for signs of life, which a slow image does not give either.
 
 use revoada_bridges::systemd::document as systemd;
+use revoada_core::FeatureLevel;
 use revoada_core::declaration::{BackendKind, FaceKind};
 use revoada_core::resource::Resource;
-use revoada_store::admin::QuorumState;
+use revoada_jobspec::PodSupport;
+use revoada_store::admin::{ClusterStatus, QuorumState};
 
 use crate::commands::declare;
 use crate::connect::CommandContext;
@@ -19,16 +22,34 @@ pub struct WorkRunners {
     /// Another system stores the resources, and runs them.
     is_bridge: bool,
     is_kubernetes_bridge: bool,
+    pods: PodSupport,
 }
 
 impl WorkRunners {
     /// Asks the cluster.
     pub async fn of(context: &CommandContext) -> Result<Self, CliError> {
         let status = context.find().await?.status;
+        let summary = &status.cluster;
+        let face = FaceKind::ALL
+            .into_iter()
+            .find(|kind| Some(kind.name()) == summary.api.as_deref());
+        let backend = BackendKind::ALL
+            .into_iter()
+            .find(|kind| Some(kind.name()) == summary.backend.as_deref());
+        let runners = match face.zip(backend) {
+            Some((face, backend)) => Self::declared(face, backend),
+            None => Self::of_other_version(context, &status).await,
+        };
+        let pods = PodSupport::at(FeatureLevel::up_to(summary.feature_level.unwrap_or_default()));
+        Ok(Self { pods, ..runners })
+    }
+
+    /// Asks a cluster whose status does not name its API and its backend.
+    async fn of_other_version(context: &CommandContext, status: &ClusterStatus) -> Self {
         if status.cluster.state == QuorumState::Formed
             && let Ok(declaration) = Box::pin(declare::in_force(context)).await
         {
-            return Ok(Self::declared(declaration.face().kind(), declaration.backend().kind()));
+            return Self::declared(declaration.face().kind(), declaration.backend().kind());
         }
         // There is no quorum, the caller may not read the declaration, or one of the two programs is older. Names usually
         // tell as much, and the request that follows may work all the same.
@@ -39,7 +60,7 @@ impl WorkRunners {
             id if id.starts_with("k8s-") => FaceKind::Kubernetes,
             _ => FaceKind::PureRaft,
         };
-        Ok(Self::declared(face, backend.unwrap_or(BackendKind::Openraft)))
+        Self::declared(face, backend.unwrap_or(BackendKind::Openraft))
     }
 
     /// Returns those of a cluster with this API and backend.
@@ -52,6 +73,7 @@ impl WorkRunners {
                 B::Openraft | B::Memory | B::Folder | B::Etcd => false,
             },
             is_kubernetes_bridge: backend == B::KubeApiserver,
+            pods: PodSupport::Full,
         }
     }
 
@@ -70,7 +92,7 @@ impl WorkRunners {
         let reference = &resource.reference;
         let is_run = if self.has_jobs() {
             let api_version = resource.content["apiVersion"].as_str().unwrap_or_default();
-            revoada_jobspec::runs_kind(api_version, &reference.kind)
+            self.pods.runs_kind(api_version, &reference.kind)
         } else if self.is_kubernetes_bridge {
             reference.group != systemd::GROUP
         } else {
@@ -112,6 +134,7 @@ mod tests {
             (F::PureRaft, B::KubeApiserver, "batch/v1", "CronJob", false),
             (F::BareMetalSupervisor, B::SupervisedSystemd, "v1", "Pod", false),
             (F::Nomad, B::Openraft, "apps/v1", "Deployment", false),
+            (F::Nomad, B::Openraft, "batch/v1", "CronJob", false),
             (F::Nomad, B::Openraft, "apps/v1", "DaemonSet", true),
         ] {
             let content = json!({"apiVersion": api_version, "kind": kind, "metadata": {"name": "a"}});

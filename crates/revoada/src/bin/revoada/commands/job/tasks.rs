@@ -13,11 +13,13 @@ use crate::connect::CommandContext;
 use crate::failure::CliError;
 
 /// The kinds whose resources run as jobs, each with its group and the prefix of its jobs' names.
-const KINDS: [(&str, &str, &str); 4] = [
+const KINDS: [(&str, &str, &str); 6] = [
     (api::KIND, "", ""),
     ("Pod", "", "pod-"),
     ("Deployment", "apps", "deployment-"),
     ("StatefulSet", "apps", "statefulset-"),
+    ("Job", "batch", "job-"),
+    ("CronJob", "batch", "cronjob-"),
 ];
 
 /// A task in the specification of a job.
@@ -58,6 +60,8 @@ impl<'a> ChosenTasks<'a> {
             let named = NamedJob::new(&name, of.namespace.as_deref());
             match named.find(context).await? {
                 Some(job) => return Self { named, job, of }.checked().map(Some),
+                // The error has the name that was typed, if that is among them.
+                None if missing.is_some() && of.pod.contains('/') => {}
                 None => missing = Some(named.missing()),
             }
         }
@@ -145,16 +149,22 @@ fn tasks_of(job: &Job) -> impl Iterator<Item = DeclaredTask<'_>> {
 
 /// Replaces a name such as `deployment/web` by that of its job, unless a job has this very name, as a child of `deployment` may.
 pub async fn resolve(context: &CommandContext, job: &mut NamedJob) -> Result<(), CliError> {
-    if job.name.contains('/')
-        && let Some(name) = job_names(&job.name).ok().and_then(|mut names| names.pop())
-        && job.find(context).await?.is_none()
-    {
-        job.name = name;
+    let names = job_names(&job.name).unwrap_or_default();
+    if !job.name.contains('/') || names.is_empty() || job.find(context).await?.is_some() {
+        return Ok(());
+    }
+    job.name.clone_from(&names[0]);
+    if let [_, of_resource] = &names[..] {
+        let other = NamedJob::new(of_resource, Some(&job.namespace));
+        if job.find(context).await?.is_none() && other.find(context).await?.is_some() {
+            *job = other;
+        }
     }
     Ok(())
 }
 
-/// Returns the names of the jobs that an argument may stand for. A bare name is a Pod, or else a job.
+/// Returns the names of the jobs that an argument may stand for. A bare name is a Pod, or else a job. `job/NAME` is the job
+/// of that name, or else that of a Kubernetes Job.
 fn job_names(argument: &str) -> Result<Vec<String>, CliError> {
     let Some((typed, name)) = argument.split_once('/') else {
         return Ok(vec![format!("pod-{argument}"), argument.to_owned()]);
@@ -165,12 +175,14 @@ fn job_names(argument: &str) -> Result<Vec<String>, CliError> {
             .parse()
             .is_ok_and(|typed| fits(&typed, &KindSelector { kind, group }))
     };
-    match KINDS.iter().find(is_typed) {
-        Some((_, _, prefix)) if !name.is_empty() => Ok(vec![format!("{prefix}{name}")]),
-        _ => Err(CliError::invalid(format!(
-            "{argument} is not a Pod, a job, a Deployment or a StatefulSet"
-        ))),
+    let kinds = KINDS.iter().filter(is_typed);
+    let names: Vec<String> = kinds.map(|(_, _, prefix)| format!("{prefix}{name}")).collect();
+    if names.is_empty() || name.is_empty() {
+        return Err(CliError::invalid(format!(
+            "{argument} is not a Pod, a job, a Deployment, a StatefulSet or a CronJob"
+        )));
     }
+    Ok(names)
 }
 
 #[cfg(test)]
@@ -183,9 +195,12 @@ mod tests {
             ("job/a/periodic-1", "a/periodic-1"),
             ("deploy/a", "deployment-a"),
             ("a", "pod-a"),
+            ("cj/a", "cronjob-a"),
+            ("job.batch/a", "job-a"),
         ] {
             assert_eq!(job_names(argument).unwrap()[0], job);
         }
+        assert_eq!(job_names("job/a").unwrap(), ["a", "job-a"]);
         assert_eq!(job_names("cm/a").unwrap_err().code(), 2);
     }
 }

@@ -13,6 +13,7 @@ use revoada::node::rollout::{
 };
 use revoada_content::ContentError;
 use revoada_core::FeatureLevel;
+use revoada_core::access::{AccessRequest, AccessVerb, cluster_resource};
 use revoada_core::error::ErrorKind;
 use revoada_core::text::shell_word;
 use revoada_core::timestamp::milliseconds;
@@ -116,7 +117,8 @@ pub async fn roll_back(context: &CommandContext, yes: bool, detach: bool) -> Com
 
 /// Returns the last rollout, as far as this node can tell and this user may know.
 pub async fn last(client: &Client, status: &ClusterStatus) -> Result<Option<RolloutStatus>, CliError> {
-    if !has_rollouts(status) {
+    let read = AccessRequest::of_cluster(AccessVerb::Get, cluster_resource::CLUSTERS);
+    if !has_rollouts(status) || !client.may(read).await {
         return Ok(None);
     }
     match client.rollout().await {

@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use super::{NamedVolume, call, read};
 use crate::commands::content::progress_bar;
 use crate::commands::interruption::Interruption;
+use crate::commands::permissions;
 use crate::connect::CommandContext;
 use crate::failure::CliError;
 use crate::polling::next_poll;
@@ -46,12 +47,12 @@ pub async fn move_together(
     mut ended: impl FnMut(&VolumeTransfer) -> Result<(), CliError>,
 ) -> Result<(), CliError> {
     let listing = NomadRequest::get(&["revoada", "volumes"]).with("namespace", &volume.namespace);
-    let (named, all) = match read(context, &listing).await {
-        Err(error) if error.kind() == ErrorKind::Denied => (Vec::new(), Vec::new()),
-        all => (
+    let (named, all) = match permissions::may_list_volumes(context, &volume.namespace).await {
+        true => (
             read(context, &volume.request(NomadRequest::get(&volume.path()))).await?,
-            all?,
+            read(context, &listing).await?,
         ),
+        false => (Vec::new(), Vec::new()),
     };
     let mut interruption = Interruption::listen_except_hangup()?;
     ended(&move_one(context, volume, to, &mut interruption).await?)?;
