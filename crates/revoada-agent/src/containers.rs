@@ -56,8 +56,8 @@ use self::options::ContainerOptions;
 use self::pulled_images::ImageUses;
 use self::pulls::ImagePulls;
 use crate::driver::{
-    AllocationResources, CommandLine, ForwardedPort, RunningTask, TaskDriver, TaskLaunch, TaskProgress, TaskSetupError, TaskUsage,
-    WantedVolume,
+    AllocationResources, CommandLine, ForwardedPort, RunningTask, TaskDriver, TaskLaunch, TaskProgress, TaskSetupError,
+    TaskUsage, WantedVolume,
 };
 use crate::settings::AgentSettings;
 use crate::task::{AllocationContext, TaskContext};

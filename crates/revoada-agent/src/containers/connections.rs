@@ -11,7 +11,7 @@ use std::os::fd::AsFd as _;
 use revoada_net::byte_stream::ByteStream;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
-use super::{ContainerDrivers, PROCESS_FILE, arguments, task_files};
+use super::{ContainerDrivers, arguments};
 use crate::task::TaskContext;
 use crate::task_ports::{CONNECT_TIME_MAX, LOOPBACK, connect_on_machine};
 
@@ -28,10 +28,7 @@ impl ContainerDrivers {
             let reason = "nothing listens there, or only a node that runs as root could reach it";
             return connect_on_machine(&task.of, published.ok_or_else(|| io::Error::other(reason))?.value).await;
         }
-        let process = match tokio::fs::read_to_string(task_files(task).join(PROCESS_FILE)).await {
-            Ok(process) => process,
-            Err(_) => self.process_of(task).await.ok_or_else(not_running)?,
-        };
+        let process = self.recorded_process_of(task).await.ok_or_else(not_running)?;
         let (sender, connected) = tokio::sync::oneshot::channel();
         // The thread stays in the container's network, so it cannot be one of a pool.
         std::thread::Builder::new().spawn(move || drop(sender.send(connect_inside(&process, port))))?;

@@ -28,3 +28,19 @@ pub async fn may_list_volumes(context: &CommandContext, namespace: &str) -> bool
     };
     may(context, request).await
 }
+
+/// The same for a secret of jobs by its path, or for all in a namespace if that is empty.
+pub async fn may_read_secrets(context: &CommandContext, namespace: &str, path: &str) -> bool {
+    let request = AccessRequest {
+        verb: if path.is_empty() {
+            AccessVerb::List
+        } else {
+            AccessVerb::Get
+        },
+        group: "",
+        resource: "secrets",
+        namespace,
+        name: path,
+    };
+    may(context, request).await
+}

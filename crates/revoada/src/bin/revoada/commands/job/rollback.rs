@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use super::api::{self, NamedJob, if_found};
 use super::history::KeptVersion;
 use super::{differences, placement, submit, tasks};
+use crate::commands::permissions;
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::output::{OutputDevice, OutputFormat, note, printable, render_differences};
@@ -133,10 +134,13 @@ fn choose<'a>(
 /// Refuses the job of a Pod, a Deployment or a StatefulSet, which would then differ from its resource.
 fn refuse_job_of_resource(named: &NamedJob, job: &Value) -> Result<(), CliError> {
     let resource = named.name.split_once('-').filter(|(kind, _)| {
-        ["pod", "deployment", "statefulset"].contains(kind) && job["TaskGroups"][0]["Meta"][META_ORDERED_INIT] == "true"
+        ["pod", "deployment", "statefulset", "job", "cronjob"].contains(kind)
+            && job["TaskGroups"][0]["Meta"][META_ORDERED_INIT] == "true"
     });
     resource.map_or(Ok(()), |(kind, name)| {
-        let hint = format!("`revoada undo {kind}/{name}` returns that to its previous version");
+        // Without its group, `job` stands for a job of the scheduler.
+        let typed = if kind == "job" { "job.batch" } else { kind };
+        let hint = format!("`revoada undo {typed}/{name}` returns that to its previous version");
         Err(CliError::invalid(format!("the job {:?} runs a {kind}", named.name)).hint(printable(&hint)))
     })
 }
@@ -150,12 +154,12 @@ async fn require_secrets(context: &CommandContext, job: &NamedJob, target: &Kept
     let templates = tasks.flat_map(|task| below(task, "Templates"));
     let secrets = templates.filter_map(|template| SecretItem::of_template(template["EmbeddedTmpl"].as_str()?));
     for SecretItem { path, item } in secrets.collect::<Vec<_>>() {
+        // A rollback does not need the permission to read secrets.
+        if !permissions::may_read_secrets(context, &job.namespace, path).await {
+            return Ok(());
+        }
         let request = NomadRequest::get(&submit::variable_segments(path));
-        let stored = match if_found(job.call::<Variable>(context, request).await) {
-            // A rollback does not need the permission to read secrets.
-            Err(error) if error.kind() == ErrorKind::Denied => return Ok(()),
-            stored => stored?.unwrap_or_default(),
-        };
+        let stored = if_found(job.call::<Variable>(context, request).await)?.unwrap_or_default();
         if !stored.items.contains_key(item) {
             let (secret, service) = (item.trim_start_matches(EXTERNAL_ITEM_PREFIX), path.rsplit('/').next());
             let message = format!(

@@ -24,6 +24,7 @@ use super::api::{self, NamedJob, if_found};
 use super::input::PreparedJob;
 use super::submit::variable_segments;
 use crate::commands::interruption::Interruption;
+use crate::commands::permissions;
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::output::{OutputFormat, TextTable, note, printable};
@@ -301,14 +302,13 @@ async fn delete(context: &CommandContext, secret: &NamedSecret, yes: bool) -> Co
     secret.validate()?;
     api::require(context).await?;
     let (NamedSecret { name, namespace }, path) = (secret, secret.path());
-    match stubs(context, namespace, &path).await {
-        Ok(found) if !found.iter().any(|stub| stub.path == path) => {
+    // A deletion does not need the permission to list.
+    if permissions::may_read_secrets(context, namespace, "").await {
+        let found = stubs(context, namespace, &path).await?;
+        if !found.iter().any(|stub| stub.path == path) {
             let message = format!("there is no secret {name:?} in the namespace {namespace:?}");
             return Err(CliError::new(ErrorKind::NotFound, message).hint("`revoada secret list -A` shows all secrets"));
         }
-        // A deletion does not need the permission to list.
-        Err(error) if error.kind() != ErrorKind::Denied => return Err(error),
-        _ => {}
     }
     context
         .confirm_target(&format!("the secret {name:?} will be deleted"), yes)
