@@ -12,12 +12,12 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use revoada_core::error::ErrorChain;
 use revoada_core::fencing::{BootTime, FenceTiming};
+use revoada_liveness::state_without_runner;
 use revoada_net::backoff::Backoff;
 use revoada_net::byte_stream::ByteStream;
 use revoada_net::task;
 use revoada_scheduler::{
-    Allocation, AllocationState, ClientStatus, DesiredStatus, JobVersion, NodeAssignment, NodeFingerprint,
-    VolumeReport, VolumeSizes, WorkId,
+    Allocation, AllocationState, JobVersion, NodeAssignment, NodeFingerprint, VolumeReport, VolumeSizes, WorkId,
 };
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -83,30 +83,6 @@ fn version_of<'a>(allocation: &Allocation, assignment: &'a NodeAssignment) -> Op
     versions.min_by_key(|version| version.indexes.create.wrapping_sub(allocation.job_create_index))
 }
 
-/// Returns the state of an allocation that is not here and never starts; none if it should start.
-fn state_without_runner(allocation: &Allocation) -> Option<AllocationState> {
-    let status = match allocation.state.status {
-        status if status.is_terminal() => status,
-        _ if allocation.desired == DesiredStatus::Stop => ClientStatus::Complete,
-        _ => return None,
-    };
-    let mut state = AllocationState {
-        status,
-        description: allocation.state.description.clone(),
-        tasks: allocation.state.tasks.clone(),
-        health: allocation.state.health.clone(),
-        ..AllocationState::default()
-    };
-    if allocation.desired == DesiredStatus::Stop && !state.description.ends_with(AllocationState::INTERRUPTED) {
-        state.description += AllocationState::INTERRUPTED;
-    }
-    state
-        .tasks
-        .values_mut()
-        .for_each(|task| task.phase = revoada_scheduler::TaskPhase::Dead);
-    Some(state)
-}
-
 impl NodeAgent {
     /// Detects the drivers, and adopts the tasks that still run. It starts no task before the first assignment.
     /// `hooks` are those of other subsystems, which prepare after the network and the volumes.
@@ -158,6 +134,11 @@ impl NodeAgent {
         agent.spawn(Box::pin(async move {
             let keep = shared.volumes.keep(shared.fingerprint.subscribe());
             shared.detached.run_until_cancelled(keep).await;
+        }));
+        let shared = Arc::clone(&agent.shared);
+        agent.spawn(Box::pin(async move {
+            let follow = fingerprint::follow_address(&shared.settings, &shared.fingerprint);
+            shared.detached.run_until_cancelled(follow).await;
         }));
         for (id, stored) in stored {
             match stored.and_then(|stored| AllocationRunner::new(&agent.shared, stored)) {

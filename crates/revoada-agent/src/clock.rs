@@ -2,13 +2,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use revoada_core::fencing::BootTime;
-use revoada_core::timestamp::milliseconds;
-
-/// Returns a time on `CLOCK_BOOTTIME` as a number.
-pub(crate) fn since_boot_ms(time: BootTime) -> u64 {
-    milliseconds(time.since(BootTime::since_boot(Duration::ZERO)))
-}
+use revoada_liveness::since_boot_ms;
 
 /// Returns the time on `CLOCK_BOOTTIME`.
 pub(crate) fn boot_time_ms() -> u64 {

@@ -30,9 +30,9 @@ fn mapped_port(spec: &TaskSpec, label: &str) -> Option<u64> {
 
 fn port_variables(of: &AllocationContext, spec: &TaskSpec, variables: &mut StringMap) {
     for port in &of.allocation.ports {
-        let ip = match port.host_ip.parse().unwrap_or(of.settings.address) {
+        let ip = match port.host_ip.parse().unwrap_or(of.settings.address.get()) {
             // Services and checks use the node's address, so the task has to listen on that family.
-            IpAddr::V4(Ipv4Addr::UNSPECIFIED) if of.settings.address.is_ipv6() => Ipv6Addr::UNSPECIFIED.into(),
+            IpAddr::V4(Ipv4Addr::UNSPECIFIED) if of.settings.address.get().is_ipv6() => Ipv6Addr::UNSPECIFIED.into(),
             ip => ip,
         };
         let address = SocketAddr::new(ip, port.value).to_string();

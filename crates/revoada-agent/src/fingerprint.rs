@@ -5,11 +5,16 @@
 
 use std::fs;
 use std::path::Path;
+use std::time::Duration;
 
 use revoada_scheduler::{DriverHealth, NodeFingerprint, StringMap};
+use tokio::sync::watch;
 
+use crate::clock::since_epoch;
 use crate::settings::AgentSettings;
 
+/// The interval at which the agent looks at its node's address.
+const ADDRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// The speed of a processor that does not tell its own.
 const DEFAULT_MHZ: u64 = 2_000;
 /// The attributes that are the same everywhere. Job files ask for Consul whenever a service names no provider.
@@ -80,6 +85,7 @@ pub(crate) fn of_machine(settings: &AgentSettings) -> NodeFingerprint {
     let system = rustix::system::uname();
     let has_v2 = Path::new("/sys/fs/cgroup/cgroup.controllers").exists();
     let own = |value: Option<&str>| value.unwrap_or_default().to_owned();
+    let reserved_ports: Vec<String> = settings.reserved_ports.iter().map(u16::to_string).collect();
     let measured = [
         ("kernel.version", own(system.release().to_str().ok())),
         ("kernel.arch", own(system.machine().to_str().ok())),
@@ -93,7 +99,9 @@ pub(crate) fn of_machine(settings: &AgentSettings) -> NodeFingerprint {
         ("os.name", own(field(&release, "ID", '=').or(Some("linux")))),
         ("os.version", own(field(&release, "VERSION_ID", '='))),
         ("unique.hostname", own(system.nodename().to_str().ok())),
-        ("unique.network.ip-address", settings.address.to_string()),
+        (NodeFingerprint::RESERVED_PORTS, reserved_ports.join(",")),
+        // It tells the scheduler that the node has restarted, also if no leader has missed it.
+        ("unique.revoada.started-ms", since_epoch().as_millis().to_string()),
         ("unique.storage.bytestotal", disk_bytes.to_string()),
         ("unique.cgroup.version", if has_v2 { "v2" } else { "v1" }.to_owned()),
     ];
@@ -105,7 +113,7 @@ pub(crate) fn of_machine(settings: &AgentSettings) -> NodeFingerprint {
         datacenter: settings.datacenter.clone(),
         pool: settings.pool.clone(),
         class: settings.class.clone(),
-        address: settings.address.to_string(),
+        address: String::new(),
         cpu_mhz,
         cores,
         memory_mb,
@@ -116,7 +124,28 @@ pub(crate) fn of_machine(settings: &AgentSettings) -> NodeFingerprint {
         volumes: settings.volumes.clone(),
     };
     add_driver(&mut fingerprint, "raw_exec");
+    set_address(&mut fingerprint, settings);
     fingerprint
+}
+
+/// Gives a description the node's present address. Returns true if it had another one.
+fn set_address(fingerprint: &mut NodeFingerprint, settings: &AgentSettings) -> bool {
+    let address = settings.address.get().to_string();
+    if fingerprint.address == address {
+        return false;
+    }
+    let attribute = "unique.network.ip-address".to_owned();
+    fingerprint.attributes.insert(attribute, address.clone());
+    fingerprint.address = address;
+    true
+}
+
+/// Keeps the address in a description current. Runs until it is dropped.
+pub(crate) async fn follow_address(settings: &AgentSettings, fingerprint: &watch::Sender<NodeFingerprint>) {
+    loop {
+        tokio::time::sleep(ADDRESS_INTERVAL).await;
+        fingerprint.send_if_modified(|fingerprint| set_address(fingerprint, settings));
+    }
 }
 
 /// Returns the values of `${attr.…}`, `${meta.…}` and `${node.…}`.

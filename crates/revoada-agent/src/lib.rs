@@ -53,5 +53,5 @@ pub use duplex::body_of;
 pub use helpers::{delete_volumes, helper_main, kill_tasks};
 pub use hooks::{AllocationHook, HookError, HookedAllocation};
 pub use preflight::refusals_of_nodes;
-pub use settings::{AgentSettings, LoopbackRegistry, PeerDialer};
+pub use settings::{AgentSettings, LoopbackRegistry, NodeAddress, PeerDialer};
 pub use tunnel::tunnel;

@@ -1,6 +1,6 @@
 //! The settings that a node gives its agent.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -14,6 +14,28 @@ use revoada_scheduler::{HostVolume, StringMap, WorkId};
 /// `/v1/client/allocation/ID/connect?port=N`.
 pub type PeerDialer =
     Arc<dyn Fn(axum::extract::Request) -> BoxFuture<'static, io::Result<axum::response::Response>> + Send + Sync>;
+
+/// The address of a node, which may change while it runs.
+#[derive(Clone)]
+pub struct NodeAddress(Arc<dyn Fn() -> IpAddr + Send + Sync>);
+
+impl NodeAddress {
+    /// Creates an address that never changes.
+    pub fn fixed(address: impl Into<IpAddr>) -> Self {
+        let address = address.into();
+        Self::following(move || address)
+    }
+
+    /// Creates an address that asks `present` each time. That must not block.
+    pub fn following(present: impl Fn() -> IpAddr + Send + Sync + 'static) -> Self {
+        Self(Arc::new(present))
+    }
+
+    /// Returns the present address.
+    pub fn get(&self) -> IpAddr {
+        (self.0)()
+    }
+}
 
 /// The settings of an agent.
 #[derive(Clone)]
@@ -29,7 +51,9 @@ pub struct AgentSettings {
     /// The program whose hidden command `task ARGUMENTS…` calls [`helper_main`](crate::helper_main).
     pub program: PathBuf,
     /// The address of its allocations' ports.
-    pub address: IpAddr,
+    pub address: NodeAddress,
+    /// The ports on which the node itself listens.
+    pub reserved_ports: BTreeSet<u16>,
     /// Its datacenter.
     pub datacenter: String,
     /// Its node pool.

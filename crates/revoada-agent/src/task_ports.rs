@@ -19,7 +19,7 @@ pub(crate) async fn connect_on_machine(of: &AllocationContext, port: u16) -> io:
     let allocated = of.allocation.ports.iter().filter(|one| one.value == port);
     let mut addresses: Vec<IpAddr> = allocated.filter_map(|one| one.host_ip.parse().ok()).collect();
     addresses.retain(|address| !address.is_unspecified());
-    addresses.push(of.settings.address);
+    addresses.push(of.settings.address.get());
     addresses.extend(LOOPBACK);
     let mut failure = None;
     for address in addresses {

@@ -84,11 +84,17 @@ pub enum Bug {
     IgnoresRefusals,
     /// An untrusted node may connect as if it were a member.
     TrustsEveryNode,
+    /// The leader replaces exclusive allocations as soon as their supervisors should have sent SIGKILL.
+    FencesJobsEarly,
+    /// An agent does not repeat the states of a heartbeat that got no answer.
+    DropsUnansweredReports,
+    /// The scheduler forgets where an instance has its data when that node is down.
+    ForgetsDataOfLostWork,
 }
 
 impl Bug {
     /// All of them, by their names on the command line.
-    pub const ALL: [(&'static str, Self); 37] = [
+    pub const ALL: [(&'static str, Self); 40] = [
         ("acknowledges-before-sync", Self::AcknowledgesBeforeSync),
         ("forgets-the-vote", Self::ForgetsTheVote),
         ("votes-for-anybody", Self::VotesForAnybody),
@@ -126,6 +132,9 @@ impl Bug {
         ("declares-early", Self::DeclaresEarly),
         ("ignores-refusals", Self::IgnoresRefusals),
         ("trusts-every-node", Self::TrustsEveryNode),
+        ("fences-jobs-early", Self::FencesJobsEarly),
+        ("drops-unanswered-reports", Self::DropsUnansweredReports),
+        ("forgets-data-of-lost-work", Self::ForgetsDataOfLostWork),
     ];
 }
 

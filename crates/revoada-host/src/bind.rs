@@ -8,6 +8,10 @@ use revoada_core::limits;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::time::Instant;
 
+/// The most connections that wait to be accepted, which is Linux's default limit (`net.core.somaxconn`). The queue of a frozen
+/// node has to have room for the leader's first probe, or its machine looks as if it were off.
+const BACKLOG: u32 = 4_096;
+
 /// Binds an address; `[::]` includes IPv4. Waits a while if the port is in use: the kernel frees the ports of a killed process only when it
 /// is done with that process, which a sync in progress delays.
 pub(crate) async fn bind(address: SocketAddr) -> io::Result<TcpListener> {
@@ -24,9 +28,9 @@ async fn bind_when_free(address: SocketAddr, all: bool) -> io::Result<TcpListene
     loop {
         let bound = match all.then(|| bind_all(address.port())) {
             // A machine without IPv6 has its IPv4 addresses left.
-            Some(Err(error)) if error.kind() != io::ErrorKind::AddrInUse => TcpListener::bind(address).await,
+            Some(Err(error)) if error.kind() != io::ErrorKind::AddrInUse => bind_one(address),
             Some(bound) => bound,
-            None => TcpListener::bind(address).await,
+            None => bind_one(address),
         };
         match bound {
             Err(error) if error.kind() == io::ErrorKind::AddrInUse && Instant::now() < deadline => {
@@ -37,10 +41,18 @@ async fn bind_when_free(address: SocketAddr, all: bool) -> io::Result<TcpListene
     }
 }
 
+fn bind_one(address: SocketAddr) -> io::Result<TcpListener> {
+    let socket = match address {
+        SocketAddr::V4(_) => TcpSocket::new_v4()?,
+        SocketAddr::V6(_) => TcpSocket::new_v6()?,
+    };
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    socket.listen(BACKLOG)
+}
+
 /// Binds a port for IPv4 and IPv6, whatever the system's default is (`net.ipv6.bindv6only`).
 fn bind_all(port: u16) -> io::Result<TcpListener> {
-    /// Maximum number of connections that wait to be accepted; the one of [`TcpListener::bind`].
-    const BACKLOG: u32 = 1_024;
     let socket = TcpSocket::new_v6()?;
     socket.set_reuseaddr(true)?;
     rustix::net::sockopt::set_ipv6_v6only(&socket, false)?;

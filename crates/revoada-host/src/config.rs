@@ -250,6 +250,21 @@ impl NodeConfig {
         Some(address)
     }
 
+    /// Returns the TCP ports on which it listens, or may take over from another node of its machine.
+    #[cfg(feature = "jobs")]
+    pub(crate) fn listening_ports(&self) -> std::collections::BTreeSet<u16> {
+        let jobs = self.jobs.clone().unwrap_or_default();
+        let addresses = [
+            Some(self.listen),
+            self.http.as_ref().map(|http| http.listen),
+            self.etcd.as_ref().map(|etcd| etcd.listen),
+            self.registry.clone().unwrap_or_default().address(),
+            jobs.listen,
+            jobs.shared_address(),
+        ];
+        addresses.into_iter().flatten().map(|address| address.port()).collect()
+    }
+
     /// Path of its control socket.
     pub fn control_socket(&self) -> PathBuf {
         self.control.clone().unwrap_or_else(|| self.folder.join("control.sock"))
@@ -317,6 +332,19 @@ mod tests {
         };
         assert_eq!(kubernetes, expected);
         assert_eq!(kubernetes.scheduler.port(), 10_259);
+    }
+
+    #[test]
+    #[cfg(feature = "jobs")]
+    fn each_listener_has_its_port_reserved() {
+        let more =
+            "http: {listen: '0.0.0.0:20001'}\njobs: {listen: '127.0.0.1:20002', shared_listen: '127.0.0.1:20003'}";
+        let ports = |text: &str| load(text).unwrap().listening_ports();
+        assert_eq!(ports(LEAST), [4646, 5555, 7101].into());
+        assert_eq!(
+            ports(&format!("{LEAST}{more}")),
+            [5555, 7101, 20_001, 20_002, 20_003].into()
+        );
     }
 
     #[test]

@@ -4,7 +4,6 @@ mod listener;
 mod roster;
 
 use std::io;
-use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -19,8 +18,9 @@ use revoada_core::error::ErrorKind;
 use revoada_core::placement::NodeSite;
 use revoada_jobs::{
     AgentSettings, AllocationHook, HostVolume, JobsService, JobsSettings, LeaderSettings, LoopbackRegistry, NOMAD_PATH,
-    WorkId, WorkRoster,
+    NodeAddress, WorkId, WorkRoster,
 };
+use revoada_mesh::addresses::OwnAddress;
 use revoada_node::SubsystemContext;
 use revoada_node::subsystem::{Subsystem, SubsystemStop};
 use revoada_rpc::NodeRpc;
@@ -52,7 +52,7 @@ pub(crate) struct AgentPlace<'a> {
     pub cluster: Digest,
     pub region: &'a str,
     /// The address under which other nodes reach it.
-    pub address: IpAddr,
+    pub address: Arc<OwnAddress>,
     pub rpc: NodeRpc,
     pub roster: Arc<dyn WorkRoster>,
     pub upstreams: MirroredRegistries,
@@ -74,7 +74,7 @@ impl NodeJobs {
             site: config.site(node.cluster_file.initial_members().get(&node.member.key().id())),
             cluster: node.cluster_file.digest(),
             region,
-            address: node.member.address().get().ip(),
+            address: node.member.address().clone(),
             rpc: node.rpc.clone(),
             roster: host.roster.clone(),
             hooks: std::mem::take(&mut host.hooks),
@@ -192,13 +192,17 @@ fn agent_settings(place: &AgentPlace<'_>, node: NodeId, folder: &Path) -> io::Re
             cluster: place.cluster.to_string(),
             upstreams: place.upstreams.clone(),
         });
+    let own = place.address.clone();
     Ok(AgentSettings {
         node: WorkId::of_bytes(node.as_bytes()),
         name: config.name.clone(),
         region: place.region.to_owned(),
         folder: std::path::absolute(folder)?,
         program: own_program()?,
-        address: jobs.address.unwrap_or(place.address),
+        address: jobs
+            .address
+            .map_or_else(|| NodeAddress::following(move || own.get().ip()), NodeAddress::fixed),
+        reserved_ports: config.listening_ports(),
         datacenter: jobs.datacenter.unwrap_or_else(|| "dc1".to_owned()),
         pool: jobs.pool.unwrap_or_else(|| "default".to_owned()),
         class: jobs.class.unwrap_or_default(),

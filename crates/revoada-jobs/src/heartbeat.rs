@@ -1,6 +1,5 @@
 //! The agent's side of the link: sends heartbeats to the leader, and passes leases and assignments to the agent.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,25 +10,17 @@ use futures::StreamExt as _;
 use revoada_agent::{NodeAgent, TaskLease};
 use revoada_attest::NodeId;
 use revoada_core::fencing::FenceTiming;
+use revoada_liveness::{AnsweringLeader, Heartbeat, HeartbeatAnswer, HeartbeatReporter};
 use revoada_net::backoff::Backoff;
 use revoada_rpc::{NodeRpc, RpcLane};
-use revoada_scheduler::{AllocationState, DesiredStatus, NodeFingerprint, VolumeReport, WorkId};
+use revoada_scheduler::DesiredStatus;
 use tokio::sync::{Notify, watch};
 
 use crate::assignment::StreamedAssignment;
-use crate::limits::{
-    HEARTBEAT_FULL_BYTES, HEARTBEAT_STATES_MAX, HEARTBEAT_WAIT_MAX, LEADER_POLL_INTERVAL, SILENCE_MIN,
-};
-use crate::message::{Heartbeat, HeartbeatAnswer, NOT_LEADER, encode, path, post, read_json};
+use crate::limits::{HEARTBEAT_WAIT_MAX, LEADER_POLL_INTERVAL, SILENCE_MIN};
+use crate::message::{NOT_LEADER, encode, path, post, read_json};
 use crate::roster::WorkRoster;
 use crate::successor::{LeaderQueries, successor_of};
-
-/// The leader that answered the last heartbeat.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct AnsweringLeader {
-    pub node: NodeId,
-    epoch: u64,
-}
 
 /// The link between an agent and whichever node leads.
 pub struct AgentLink {
@@ -43,14 +34,6 @@ pub struct AgentLink {
     pub is_leader_upgraded: AtomicBool,
 }
 
-/// The reports that the present leader has acknowledged.
-#[derive(Default)]
-struct AcknowledgedReports {
-    fingerprint: Option<NodeFingerprint>,
-    states: BTreeMap<WorkId, Arc<AllocationState>>,
-    volumes: Option<Arc<VolumeReport>>,
-}
-
 impl AgentLink {
     /// Runs until it is dropped.
     pub async fn run(&self) {
@@ -59,20 +42,19 @@ impl AgentLink {
 
     async fn beat(&self) {
         let (mut fingerprint, mut states) = (self.agent.fingerprint(), self.agent.states());
-        let (mut volumes, mut takes_volumes) = (self.agent.volumes(), false);
-        let mut known = AcknowledgedReports::default();
+        let (mut volumes, mut reporter) = (self.agent.volumes(), HeartbeatReporter::default());
         let (mut target, mut attempts, mut pauses) = (None, 0, Backoff::new(LEADER_POLL_INTERVAL, SILENCE_MIN / 4));
         loop {
             let Some(to) = target.or_else(|| self.guess(attempts)) else {
                 pauses.wait().await;
                 continue;
             };
-            let (mut heartbeat, is_cut) =
-                known.difference(&fingerprint.borrow_and_update(), &states.borrow_and_update());
-            // After the states, so that the leader learns of no task before its volumes.
-            let report = volumes.borrow_and_update().clone().filter(|_| takes_volumes);
-            known.volumes.take_if(|known| Some(&*known) != report.as_ref());
-            heartbeat.volumes = report.filter(|_| known.volumes.is_none());
+            let heartbeat = reporter.next_heartbeat(
+                &fingerprint.borrow_and_update(),
+                &states.borrow_and_update(),
+                // After the states, so that the leader learns of no task before its volumes.
+                volumes.borrow_and_update().clone(),
+            );
             let answer = match self.send(to, encode(&heartbeat)).await {
                 Ok(answer) => answer,
                 Err(redirect) => {
@@ -83,24 +65,14 @@ impl AgentLink {
             };
             (target, attempts) = (Some(to), 0);
             pauses.reset();
-            let mut has_more = is_cut && !answer.is_unstored || answer.needs_fingerprint;
-            has_more |= std::mem::replace(&mut takes_volumes, answer.takes_volumes) != answer.takes_volumes;
             self.is_leader_upgraded
                 .fetch_or(answer.takes_volumes, Ordering::Relaxed);
-            let leader = Some(AnsweringLeader {
-                node: to,
-                epoch: answer.epoch,
-            });
-            if self
-                .leader
-                .send_if_modified(|last| std::mem::replace(last, leader) != leader)
-            {
-                (known, has_more) = (AcknowledgedReports::default(), true);
-            }
-            known.acknowledge(heartbeat, &answer);
-            if !has_more {
+            let (pause, leader) = (reporter.answered(to, heartbeat, &answer), reporter.leader());
+            self.leader
+                .send_if_modified(|last| std::mem::replace(last, leader) != leader);
+            if let Some(pause) = pause {
                 tokio::select! {
-                    () = tokio::time::sleep(Duration::from_millis(answer.interval_ms)) => {}
+                    () = tokio::time::sleep(pause) => {}
                     () = self.wants_lease.notified() => {}
                     Ok(()) = states.changed() => {}
                     Ok(()) = fingerprint.changed() => {}
@@ -212,95 +184,5 @@ impl LeaderQueries for AgentLink {
 
     async fn takes_heartbeats(&self, node: NodeId) -> bool {
         self.exchange(node, encode(&Heartbeat::default())).await.is_ok()
-    }
-}
-
-impl AcknowledgedReports {
-    /// Returns the heartbeat with what the leader lacks, and true if that has no room for all of it. Its contents count as
-    /// unknown until they are acknowledged: the leader may commit a heartbeat whose answer never arrives.
-    fn difference(
-        &mut self,
-        fingerprint: &NodeFingerprint,
-        states: &BTreeMap<WorkId, Arc<AllocationState>>,
-    ) -> (Heartbeat, bool) {
-        self.states.retain(|id, _| states.contains_key(id));
-        let is_known = |id, state| {
-            self.states
-                .get(id)
-                .is_some_and(|known| Arc::ptr_eq(known, state) || known == state)
-        };
-        let (mut heartbeat, mut bytes, mut is_cut) = (Heartbeat::default(), 0, false);
-        for (id, state) in states.iter().filter(|(id, state)| !is_known(*id, *state)) {
-            is_cut = heartbeat.states.len() == HEARTBEAT_STATES_MAX || bytes >= HEARTBEAT_FULL_BYTES;
-            if is_cut {
-                break;
-            }
-            bytes += encode(state).len();
-            heartbeat.states.insert(*id, state.clone());
-        }
-        self.states.retain(|id, _| !heartbeat.states.contains_key(id));
-        self.fingerprint.take_if(|known| known != fingerprint);
-        heartbeat.fingerprint = self.fingerprint.is_none().then(|| fingerprint.clone());
-        (heartbeat, is_cut)
-    }
-
-    /// Takes note of what the leader has stored of a heartbeat.
-    fn acknowledge(&mut self, heartbeat: Heartbeat, answer: &HeartbeatAnswer) {
-        if answer.needs_fingerprint {
-            (self.fingerprint, self.volumes) = (None, None);
-        } else if !answer.is_unstored {
-            self.states.extend(heartbeat.states);
-            self.volumes = heartbeat
-                .volumes
-                .or(self.volumes.take())
-                .filter(|_| answer.takes_volumes);
-            self.fingerprint = heartbeat.fingerprint.or(self.fingerprint.take());
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn states(count: u128, description: &str) -> BTreeMap<WorkId, Arc<AllocationState>> {
-        let state = Arc::new(AllocationState {
-            description: description.to_owned(),
-            ..AllocationState::default()
-        });
-        (0..count).map(|id| (WorkId(id), state.clone())).collect()
-    }
-
-    #[test]
-    fn a_state_is_sent_until_the_leader_is_known_to_have_it() {
-        let (mut known, stored) = (AcknowledgedReports::default(), HeartbeatAnswer::default());
-        let unstored = HeartbeatAnswer {
-            is_unstored: true,
-            ..HeartbeatAnswer::default()
-        };
-        for (step, (description, answer, sent)) in [
-            ("ready", Some(&unstored), 1),
-            ("ready", Some(&stored), 1),
-            ("ready", Some(&stored), 0),
-            ("not ready", None, 1),
-            ("ready", Some(&stored), 1),
-        ]
-        .into_iter()
-        .enumerate()
-        {
-            let (heartbeat, _) = known.difference(&NodeFingerprint::default(), &states(1, description));
-            assert_eq!(heartbeat.states.len(), sent, "step {step}");
-            answer.inspect(|answer| known.acknowledge(heartbeat, answer));
-        }
-    }
-
-    #[test]
-    fn large_states_take_several_heartbeats() {
-        let (mut known, states) = (AcknowledgedReports::default(), states(3, &"x".repeat(100_000)));
-        for expected in [(2, true), (1, false), (0, false)] {
-            let (heartbeat, is_cut) = known.difference(&NodeFingerprint::default(), &states);
-            assert_eq!((heartbeat.states.len(), is_cut), expected);
-            known.acknowledge(heartbeat, &HeartbeatAnswer::default());
-        }
     }
 }

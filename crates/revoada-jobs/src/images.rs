@@ -5,11 +5,11 @@ use std::io;
 
 use revoada_attest::NodeId;
 use revoada_core::keyspace::KeyspaceView;
+use revoada_liveness::WorkStorage;
 use revoada_scheduler::WorkId;
 use revoada_store::StoreError;
 
 use crate::image_names::all_images;
-use crate::leader::WorkStorage;
 use crate::message::{encode, path, post, read_json};
 use crate::service::JobsService;
 

@@ -27,7 +27,7 @@ pub use image_digests::PushedTags;
 pub use images::images_of_jobs;
 pub use leader::{LeaderSettings, StaleReads};
 pub use message::nomad_refusal;
-pub use revoada_agent::{AgentSettings, AllocationHook, LoopbackRegistry};
+pub use revoada_agent::{AgentSettings, AllocationHook, LoopbackRegistry, NodeAddress};
 pub use revoada_nomad::JobsMember;
 pub use revoada_scheduler::{HostVolume, WorkId};
 pub use roster::WorkRoster;

@@ -2,26 +2,14 @@
 
 use std::time::Duration;
 
-/// The shortest silence of an agent after which the leader looks for its machine.
-pub const SILENCE_MIN: Duration = Duration::from_secs(1);
-/// The part of the interval between heartbeats that each node adds, so that the leader gets at most 2,000 in a second.
-pub const HEARTBEAT_PER_NODE: Duration = Duration::from_micros(500);
-/// The silence after which a node whose port accepts connections gets no new work. A busy machine answers earlier.
-pub const FROZEN_AFTER: Duration = Duration::from_secs(5);
-/// The longest wait for the answer to a heartbeat, which may have to be committed.
-pub const HEARTBEAT_WAIT_MAX: Duration = Duration::from_secs(5);
-/// The most states of allocations in one heartbeat.
-pub const HEARTBEAT_STATES_MAX: usize = 128;
-/// The size at which a heartbeat takes no further state.
-pub const HEARTBEAT_FULL_BYTES: usize = 128 << 10;
+pub use revoada_liveness::limits::{HEARTBEAT_FULL_BYTES, HEARTBEAT_WAIT_MAX, LIVENESS_POLL_INTERVAL, SILENCE_MIN};
+
 /// The wait for the answer to a heartbeat after which a node whose roster has another leader, or none, asks for the leader.
 pub const LEADER_LOOKUP_AFTER: Duration = Duration::from_millis(300);
 /// The interval at which a node looks for a new leader while it has none, or while it waits for one.
 pub const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// The longest wait of a request for a leader, as in Nomad.
 pub const LEADER_WAIT_MAX: Duration = Duration::from_secs(5);
-/// The interval at which the leader looks for silent nodes.
-pub const LIVENESS_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The interval at which it compares its nodes and jobs with the cluster's members and resources.
 pub const CLUSTER_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The pause after a commit that failed.

@@ -1,8 +1,6 @@
 //! The requests between nodes, in JSON.
 
-use std::collections::BTreeMap;
 use std::io;
-use std::sync::Arc;
 
 use axum::body::Body;
 use axum::extract::Request;
@@ -13,7 +11,7 @@ use futures::StreamExt as _;
 use revoada_attest::NodeId;
 use revoada_core::error::ErrorKind;
 use revoada_net::http_body::{BodyError, read_within};
-use revoada_scheduler::{AllocationState, JobResource, NodeFingerprint, StringMap, VolumeReport, WorkId};
+use revoada_scheduler::{JobResource, StringMap};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -21,7 +19,7 @@ use crate::limits::{DISCARDED_BYTES_MAX, REQUEST_BODY_WAIT_MAX, REQUEST_BYTES_MA
 
 /// The paths of the requests.
 pub mod path {
-    /// A [`Heartbeat`](super::Heartbeat), to the leader.
+    /// A [`Heartbeat`](revoada_liveness::Heartbeat), to the leader.
     pub const HEARTBEAT: &str = "/heartbeat";
     /// The stream of the sender's assignment, from the leader.
     pub const ASSIGNMENT: &str = "/assignment";
@@ -39,37 +37,6 @@ pub mod path {
     pub const RELAY: &str = "/relay";
     /// Start of the paths of an agent.
     pub const AGENT: &str = "/v1/client/";
-}
-
-/// A sign of life, with everything that has changed since the last one that this leader answered.
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Heartbeat {
-    pub fingerprint: Option<NodeFingerprint>,
-    pub states: BTreeMap<WorkId, Arc<AllocationState>>,
-    /// Only for a leader that [takes them](HeartbeatAnswer::takes_volumes).
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub volumes: Option<Arc<VolumeReport>>,
-}
-
-/// The answer to a heartbeat, after its contents were committed.
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct HeartbeatAnswer {
-    /// Changes whenever the leader has loaded its state again. The agent then sends everything.
-    pub epoch: u64,
-    /// The leader does not know this node's machine.
-    pub needs_fingerprint: bool,
-    /// The log did not take the contents, so the agent sends them again with its next heartbeat.
-    pub is_unstored: bool,
-    /// Time until the next heartbeat.
-    pub interval_ms: u64,
-    /// The exclusive allocations that may run for `hold_ms` from the sending of the heartbeat.
-    pub leased: Vec<WorkId>,
-    pub hold_ms: u64,
-    /// The cluster keeps records of volumes.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub takes_volumes: bool,
 }
 
 /// The job of a resource that a user has applied. The sender has checked the user's permissions.

@@ -22,6 +22,8 @@ pub const TASK_MESSAGE_BYTES_MAX: usize = 1_024;
 pub const DYNAMIC_PORTS: std::ops::RangeInclusive<u16> = 20_000..=32_000;
 /// The longest time for which tasks outlive the process of their node.
 pub const TASKS_OUTLIVE_NODE: Duration = Duration::from_secs(30);
+/// The most by which a stored time may be ahead of the leader's clock and still count: the clocks of leaders differ.
+pub const CLOCK_SKEW_MAX: Duration = Duration::from_secs(60);
 /// The number of changed records after which one run of the scheduler leaves the rest for the next commit.
 pub const SETTLE_RECORDS_MAX: u64 = 12_000;
 /// The most nodes with room that are ranked for one allocation without a spread or an affinity.

@@ -692,6 +692,17 @@ pub struct NodeFingerprint {
     pub volumes: BTreeMap<String, HostVolume>,
 }
 
+impl NodeFingerprint {
+    /// The attribute with the ports on which the node itself listens, separated by commas.
+    pub const RESERVED_PORTS: &str = "unique.network.reserved-ports";
+
+    /// Returns the ports on which the node itself listens. No allocation on its machine gets one as a dynamic port.
+    pub fn reserved_ports(&self) -> impl Iterator<Item = u16> {
+        let ports = self.attributes.get(Self::RESERVED_PORTS).map_or("", String::as_str);
+        ports.split(',').filter_map(|port| port.parse().ok())
+    }
+}
+
 /// The health of a driver.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]

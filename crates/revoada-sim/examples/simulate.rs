@@ -56,17 +56,14 @@ fn parse(words: &[String]) -> Result<Wanted, String> {
         seeds: 1,
         from: 1,
         jobs: std::thread::available_parallelism().map_or(1, |cores| usize::from(cores).min(JOBS_MAX)),
-        options: SimulationOptions {
-            cadences_vary: true,
-            ..SimulationOptions::default()
-        },
+        options: SimulationOptions::of(Scenario::Everything),
         scenario: "everything".to_owned(),
         trace: false,
         json: false,
         #[cfg(feature = "planted")]
         planted: None,
     };
-    let mut words = words.iter();
+    let (mut words, mut faults_ms) = (words.iter(), None);
     while let Some(word) = words.next() {
         let mut value = || words.next().ok_or_else(|| format!("{word} needs a value"));
         match word.as_str() {
@@ -74,7 +71,7 @@ fn parse(words: &[String]) -> Result<Wanted, String> {
             "--from" => wanted.from = number(word, value()?, 0..=u64::MAX)?,
             "--minutes" => {
                 let minutes = number(word, value()?, 1..=MINUTES_MAX)?;
-                wanted.options.faults_ms = minutes * 60_000 - BESIDE_FAULTS_MS;
+                faults_ms = Some(minutes * 60_000 - BESIDE_FAULTS_MS);
             }
             "--jobs" => wanted.jobs = number(word, value()?, 1..=JOBS_MAX as u64)? as usize,
             "--nodes" => wanted.options.nodes = number(word, value()?, 1..=NODES_MAX as u64)? as usize,
@@ -86,7 +83,7 @@ fn parse(words: &[String]) -> Result<Wanted, String> {
                     other => return Err(format!("--cadences accepts drawn or prescribed, not {other}")),
                 }
             }
-            "--faults-ms" => wanted.options.faults_ms = number(word, value()?, 0..=MINUTES_MAX * 60_000)?,
+            "--faults-ms" => faults_ms = Some(number(word, value()?, 0..=MINUTES_MAX * 60_000)?),
             "--scenario" => {
                 wanted.scenario.clone_from(value()?);
                 let scenario = Scenario::named(&wanted.scenario);
@@ -110,6 +107,7 @@ fn parse(words: &[String]) -> Result<Wanted, String> {
             other => return Err(format!("unknown argument {other}")),
         }
     }
+    wanted.options.faults_ms = faults_ms.unwrap_or(wanted.options.scenario.faults_ms());
     run::check(&wanted.options)?;
     // Each thread takes one seed number beyond the last.
     let room = u64::MAX - JOBS_MAX as u64;

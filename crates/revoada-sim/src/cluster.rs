@@ -27,6 +27,7 @@ use crate::disk::SimDisk;
 use crate::entropy::SeededRng;
 use crate::fencing::SimFences;
 use crate::gossip::FactsBoard;
+use crate::jobs::SimJobs;
 use crate::joining::{self, Invitation};
 use crate::pace::ClusterPace;
 use crate::refusals::StartRefusals;
@@ -134,6 +135,8 @@ pub struct SimCluster {
     checkpoints: (u64, CheckpointRule),
     /// Work that must not run twice, if the cluster has any. Set before the first start.
     pub fences: OnceLock<Arc<SimFences>>,
+    /// Its jobs, if it has any. Set before the first start.
+    pub jobs: OnceLock<Arc<SimJobs>>,
     /// The seeds of the initial members; all of them by default. Set before the first start.
     pub seeds: OnceLock<Vec<MachineIndex>>,
     /// The declarations with which no node can start.
@@ -199,6 +202,7 @@ impl SimCluster {
             floods: AtomicUsize::default(),
             checkpoints: (chance.between(20, 200), rule),
             fences: OnceLock::new(),
+            jobs: OnceLock::new(),
             seeds: OnceLock::new(),
             refusals: StartRefusals::default(),
             upgrading: tokio::sync::Mutex::default(),
@@ -448,6 +452,10 @@ impl SimCluster {
             fences.power_on(place, &self.panics);
             process.set_rate(fences.rate(place));
         }
+        if let Some(machine) = self.jobs.get().map(|jobs| jobs.machine(place)) {
+            machine.power_on(&self.panics);
+            process.set_rate(machine.rate);
+        }
         self.trace.say(format_args!("node-{place} starts"));
         let cluster = self.clone();
         process.enter(|| {
@@ -535,6 +543,9 @@ impl SimCluster {
             self.net.power(place, false);
             if let Some(fences) = self.fences.get() {
                 fences.power_off(place);
+            }
+            if let Some(jobs) = self.jobs.get() {
+                jobs.machine(place).power_off();
             }
         }
         if let Some(process) = &process {

@@ -41,7 +41,7 @@ use crate::wire::MachineIndex;
 /// Number of pieces of work.
 const WORKS: u64 = 3;
 /// The largest deviation of a clock, in parts per million: chrony slews by up to 1/12.
-const RATE_DEVIATION: u64 = 83_000;
+pub(crate) const RATE_DEVIATION: u64 = 83_000;
 /// Duration of a lease in election timeouts. It is shorter than in production, so that a run has many of them.
 const HOLD_ELECTIONS: u32 = 8;
 /// The longest time that the API needs for a change, in milliseconds.

@@ -11,6 +11,7 @@
 //! | TCP and TLS | connections with delay, loss, resets and cuts in either direction; keys are not authenticated |
 //! | file system | a disk that loses any unsynced sectors when the power fails |
 //! | gossip (chitchat) | heartbeats that spread in the same way |
+//! | the agent of jobs, and its tasks | a model, which follows production's rules for heartbeats and leases |
 //! | sockets, HTTP, the audit log | nothing; clients call the store directly |
 
 #![warn(clippy::unwrap_used)]
@@ -37,6 +38,8 @@ pub mod fleet;
 pub mod gossip;
 #[cfg(feature = "clusters")]
 pub mod history;
+#[cfg(feature = "clusters")]
+pub mod jobs;
 #[cfg(feature = "clusters")]
 pub mod joining;
 #[cfg(feature = "clusters")]

@@ -25,6 +25,9 @@ impl ClusterPace {
     /// The prescribed cadences.
     pub const PRESCRIBED: Self = Self(1);
 
+    /// The slowest cadences with which a lease of jobs still lasts its usual 20 s, so that it costs the least.
+    pub const OF_JOBS: Self = Self(6);
+
     /// Draws the pace of a seed.
     pub fn of(seed: u64) -> Self {
         let mut left = SeededRng::of(seed, "pace").below(DRAWN.iter().map(|(_, weight)| weight).sum());

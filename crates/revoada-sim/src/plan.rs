@@ -5,7 +5,7 @@
 //! be cut down to the faults that matter.
 
 use std::fmt;
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 
 use crate::entropy::SeededRng;
 use crate::pace::ClusterPace;
@@ -22,6 +22,9 @@ const fn remembered_ms(pace: ClusterPace) -> u64 {
 pub const fn old_disk_off_ms(pace: ClusterPace) -> u64 {
     remembered_ms(pace) + 200
 }
+
+/// The lengths of long faults under jobs: exclusive tasks are stopped after 9 s, and others outlive their node by 30 s.
+const AROUND_A_LEASE_MS: RangeInclusive<u64> = 9_000..=40_000;
 
 /// The target of a fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -254,7 +257,7 @@ pub fn newcomers(plan: &[PlannedFault]) -> usize {
 /// The kinds of faults in a simulation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scenario {
-    /// One of the other scenarios or faults of all kinds, as the seed draws; never `Births` or `Fences`.
+    /// One of the other scenarios or faults of all kinds, as the seed draws; never `Births`, `Fences` or `Jobs`.
     Everything,
     /// No faults.
     Calm,
@@ -287,6 +290,9 @@ pub enum Scenario {
     /// Work that must not run twice, instead of clients; and faults of processes, the network and the power supply.
     /// The clocks run up to 8 % too fast or too slow.
     Fences,
+    /// Jobs and an operator who changes them, instead of clients; and faults of processes, the network, disks, wall clocks
+    /// and addresses, of which many outlast a lease. The clocks run up to 8 % too fast or too slow.
+    Jobs,
     /// Nodes that run a version without feature levels, operators who upgrade them and change the declaration; and faults
     /// of processes and the network. Some nodes go back to the old version.
     Upgrades,
@@ -294,7 +300,7 @@ pub enum Scenario {
 
 impl Scenario {
     /// All of them, with their names.
-    pub const ALL: [(&'static str, Self); 14] = [
+    pub const ALL: [(&'static str, Self); 15] = [
         ("everything", Self::Everything),
         ("calm", Self::Calm),
         ("processes", Self::Processes),
@@ -308,6 +314,7 @@ impl Scenario {
         ("joins", Self::Joins),
         ("declarations", Self::Declarations),
         ("fences", Self::Fences),
+        ("jobs", Self::Jobs),
         ("upgrades", Self::Upgrades),
     ];
 
@@ -317,6 +324,14 @@ impl Scenario {
             .iter()
             .find(|(known, _)| *known == name)
             .map(|(_, scenario)| *scenario)
+    }
+
+    /// Returns the usual length of the time with faults, in milliseconds.
+    pub const fn faults_ms(self) -> u64 {
+        match self {
+            Self::Jobs => 50_000,
+            _ => 30_000,
+        }
     }
 
     /// Returns the schedule of a seed: faults within `window_ms`, for so many machines.
@@ -354,7 +369,9 @@ impl Scenario {
         // with one or two machines.
         let mut forgetful = scenario == Self::Amnesia && places > 2;
         let mut copies = 0;
-        let gap = pace.between_faults_ms(chance.between(400, 2_500));
+        // A leader has to stay for a whole lease of jobs to decide anything about it.
+        let stretch = if self == Self::Jobs { 6 } else { 1 };
+        let gap = pace.between_faults_ms(stretch * chance.between(400, 2_500));
         let mut at_ms = from_ms + chance.below(gap);
         if forgetful && chance.permille(150) {
             // While the cluster is bootstrapped, when no node remembers much.
@@ -388,7 +405,11 @@ impl Scenario {
                 fault
             };
             let most = (to_ms - at_ms).clamp(50, 6_000);
-            let lasts_ms = chance.between(20, most);
+            let lasts_ms = if self == Self::Jobs && chance.permille(500) {
+                chance.between(*AROUND_A_LEASE_MS.start(), *AROUND_A_LEASE_MS.end())
+            } else {
+                chance.between(20, most)
+            };
             let gone_ms = match fault {
                 InjectedFault::Rot(_) => at_ms,
                 InjectedFault::OldDisk(_) => at_ms + lasts_ms,
@@ -495,6 +516,7 @@ impl Scenario {
             Self::Joins => *chance.pick(&[0, 1, 6, 6]),
             Self::Declarations => *chance.pick(&[0, 1, 7, 7]),
             Self::Fences => *chance.pick(&[0, 1, 1, 9]),
+            Self::Jobs => *chance.pick(&[0, 0, 0, 1, 1, 2, 5, 9, 10, 11, 11, 11, 11]),
             Self::Upgrades => *chance.pick(&[0, 1, 7, 8]),
             Self::Everything | Self::Calm => chance.below(5),
         };
@@ -525,7 +547,7 @@ impl Scenario {
                 InjectedFault::Split(side)
             }
             // It takes clients that write.
-            (1, 2) if self != Self::Fences && chance.permille(300) => InjectedFault::Starve,
+            (1, 2) if !matches!(self, Self::Fences | Self::Jobs) && chance.permille(300) => InjectedFault::Starve,
             (1, 2) => InjectedFault::CutPair(a, b),
             (1, 3) => InjectedFault::Slow {
                 jitter_us: chance.between(2_000, 120_000),
@@ -549,10 +571,12 @@ impl Scenario {
             (6, _) => draw_member_change(chance, places),
             (9, 0) => InjectedFault::PowerLossOfAll,
             (9, _) => InjectedFault::PowerLoss(whom),
+            (11, 0) => InjectedFault::Split(vec![a, b]),
+            (11, _) => InjectedFault::Isolate(whom),
             (7, _) => InjectedFault::Declare(draw_declaration(chance, places)),
             (8, number) => InjectedFault::Upgrade { goes_back: number < 2 },
             (4, _) => InjectedFault::OtherDeclaration(whom, chance.between(0, 5) as u32),
-            (_, 0..=2) => {
+            (10, _) | (_, 0..=2) => {
                 let by = chance.between(10, 600_000) as i64;
                 InjectedFault::ClockJump(whom, if chance.permille(500) { by } else { -by })
             }

@@ -22,10 +22,11 @@ use crate::cluster::{SimCluster, name_of};
 use crate::faults;
 use crate::fencing::SimFences;
 use crate::history::SharedClientRecords;
+use crate::jobs::{SimJobs, operator};
 use crate::ledger::Ledger;
 use crate::oracles::caught_up::ObservedLeader;
 use crate::oracles::{
-    self, Violation, caught_up, damping, declared, durable, election_safety, exactly_once, exclusive, joined,
+    self, Violation, caught_up, damping, declared, durable, election_safety, exactly_once, exclusive, jobs, joined,
     leader_completeness, levels, linearizable, log_matching, monotonic, one_chain, panics, queues, refused, restored,
     roles, shape, trusted, watches,
 };
@@ -59,9 +60,21 @@ impl Default for SimulationOptions {
             scenario: Scenario::Everything,
             nodes: 5,
             topology: None,
-            faults_ms: 30_000,
+            faults_ms: Scenario::Everything.faults_ms(),
             cadences_vary: false,
             to_the_end: false,
+        }
+    }
+}
+
+impl SimulationOptions {
+    /// Returns the settings with which `cargo xtask sim` runs a scenario.
+    pub fn of(scenario: Scenario) -> Self {
+        Self {
+            scenario,
+            faults_ms: scenario.faults_ms(),
+            cadences_vary: true,
+            ..Self::default()
         }
     }
 }
@@ -127,10 +140,11 @@ fn topology_of(nodes: usize) -> &'static str {
 }
 
 fn pace(seed: u64, options: &SimulationOptions) -> ClusterPace {
-    if options.cadences_vary && options.scenario != Scenario::Fences {
-        ClusterPace::of(seed)
-    } else {
-        ClusterPace::PRESCRIBED
+    match options.scenario {
+        _ if !options.cadences_vary => ClusterPace::PRESCRIBED,
+        Scenario::Fences => ClusterPace::PRESCRIBED,
+        Scenario::Jobs => ClusterPace::OF_JOBS,
+        _ => ClusterPace::of(seed),
     }
 }
 
@@ -210,6 +224,9 @@ pub fn run_plan(seed: u64, options: &SimulationOptions, plan: &[PlannedFault]) -
         let fences = SimFences::new(seed, cluster.places().len(), election_timeout);
         drop(cluster.fences.set(fences));
     }
+    if options.scenario == Scenario::Jobs {
+        drop(cluster.jobs.set(SimJobs::new(&cluster)));
+    }
     let judge = Arc::new(OracleRunner {
         cluster: cluster.clone(),
         ledger: Ledger::default(),
@@ -231,6 +248,14 @@ pub fn run_plan(seed: u64, options: &SimulationOptions, plan: &[PlannedFault]) -
     verdicts::remember(false);
     if let Some(fences) = cluster.fences.get() {
         history.add(|records| records.counts.extend([("start-work".to_owned(), fences.starts())]));
+    }
+    if let Some(jobs) = cluster.jobs.get() {
+        let counts = jobs.tasks.counts().into_iter();
+        history.add(|records| {
+            records
+                .counts
+                .extend(counts.map(|(kind, count)| (kind.to_owned(), count)))
+        });
     }
     let records = history.take();
     let mut violations = judge.violations.lock().clone().into_iter();
@@ -275,6 +300,19 @@ impl OracleRunner {
             }
             T::default()
         })
+    }
+
+    /// Asks the oracles that may find a violation at any time.
+    fn ask_continuous(&self) {
+        self.ask("panics", panics::none(&self.cluster.panics.lock()));
+        if let Some(fences) = self.cluster.fences.get() {
+            self.ask("once", fences.check());
+        }
+        if let Some(simulated) = self.cluster.jobs.get() {
+            for oracle in jobs::AT_STARTS {
+                self.ask(oracle, simulated.tasks.check(oracle));
+            }
+        }
     }
 
     /// Returns true if the simulation can stop, because it has its violation.
@@ -414,20 +452,21 @@ async fn whole(
         hands_off: Arc::new(AtomicBool::new(false)),
     };
     harness.enter(|| {
-        match cluster.fences.get() {
-            // Other clients would only make these runs slower. The other scenarios have them.
-            Some(fences) => SimNodeRuntime::detach(fences.clone().assign(cluster.clone())),
-            None => clients.start(),
+        // Other clients would only make the runs with work slower. The other scenarios have them.
+        if let Some(fences) = cluster.fences.get() {
+            SimNodeRuntime::detach(fences.clone().assign(cluster.clone()));
+        } else if let Some(jobs) = cluster.jobs.get() {
+            let hands_off = clients.hands_off.clone();
+            SimNodeRuntime::detach(operator::operate(jobs.clone(), cluster.clone(), hands_off));
+        } else {
+            clients.start();
         }
         faults::carry_out(&clients, &plan, &counts);
     });
     let mut left = FAULTS_FROM_MS + options.faults_ms;
     while left > 0 && !judge.is_done() {
         SimRuntime::sleep(Duration::from_millis(100)).await;
-        judge.ask("panics", panics::none(&cluster.panics.lock()));
-        if let Some(fences) = cluster.fences.get() {
-            judge.ask("once", fences.check());
-        }
+        judge.ask_continuous();
         left = left.saturating_sub(100);
     }
     clients.hands_off.store(true, Ordering::Relaxed);
@@ -470,17 +509,21 @@ async fn liveness(judge: &OracleRunner, clients: &Clients) -> u64 {
         clients.finish_changes().await;
         SimRuntime::sleep(Duration::from_millis(step)).await;
         waited += step;
-        judge.ask("panics", panics::none(&cluster.panics.lock()));
-        let fences = cluster.fences.get();
-        if let Some(fences) = fences {
-            judge.ask("once", fences.check());
-        }
-        let lacks_work = || fences.and_then(|fences| fences.lacks());
-        match shape::lacks(cluster, &cluster.lost()).or_else(lacks_work) {
-            None if waited >= 1_000 => return waited,
-            Some(what) if waited >= HEALS_MS_MAX => {
+        judge.ask_continuous();
+        let lacks_work = || cluster.fences.get()?.lacks();
+        let of_shape = shape::lacks(cluster, &cluster.lost()).or_else(lacks_work);
+        let of_jobs = cluster.jobs.get().and_then(|simulated| jobs::lacks(simulated, cluster));
+        let of_jobs = of_jobs.map(|what| Violation::of("jobs-declared", what));
+        match of_shape.map(|what| Violation::of("shape", what)).or(of_jobs) {
+            None if waited >= 1_000 => {
+                if cluster.jobs.get().is_some() {
+                    judge.ask("jobs-declared", Ok(()));
+                }
+                return waited;
+            }
+            Some(violation) if waited >= HEALS_MS_MAX => {
                 cluster.tell_views();
-                judge.ask("shape", Err::<(), _>(Violation::of("shape", what)));
+                judge.ask(violation.oracle, Err::<(), _>(violation));
                 return waited;
             }
             _ => {}

@@ -95,6 +95,11 @@ impl SimProcess {
         self.stopped.store(true, Ordering::Relaxed);
     }
 
+    /// Returns true while the process is suspended.
+    pub fn is_paused(&self) -> bool {
+        self.stopped.load(Ordering::Relaxed)
+    }
+
     /// Resumes the process.
     pub fn resume(&self) {
         self.stopped.store(false, Ordering::Relaxed);

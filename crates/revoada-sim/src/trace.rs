@@ -4,6 +4,7 @@
 
 use std::collections::VecDeque;
 use std::fmt;
+use std::sync::Arc;
 
 use crate::executor::SimInstant;
 use parking_lot::Mutex;
@@ -44,8 +45,8 @@ pub struct TraceDigest {
 }
 
 /// The shared trace, see the module.
-#[derive(Default)]
-pub struct Trace(Mutex<TraceLines>);
+#[derive(Clone, Default)]
+pub struct Trace(Arc<Mutex<TraceLines>>);
 
 impl Trace {
     /// Adds an event.

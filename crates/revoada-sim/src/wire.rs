@@ -147,6 +147,32 @@ impl SimNetwork {
         self.0.lock().listeners.contains_key(&place)
     }
 
+    /// Returns true if a connection between two places can be opened.
+    pub fn is_whole(&self, a: MachineIndex, b: MachineIndex) -> bool {
+        self.0.lock().whole(a, b)
+    }
+
+    /// Waits for as long as one message on an open connection takes. Returns false if the kernel gives up on it, because the
+    /// way is cut or a machine is off.
+    pub async fn carry(&self, from: MachineIndex, to: MachineIndex) -> bool {
+        let gives_up = SimInstant::now() + Duration::from_millis(CUT_BORNE_MS.0);
+        while SimInstant::now() < gives_up {
+            let (arrives, pause) = {
+                let mut ways = self.0.lock();
+                let are_on = ways.powered.contains(&from) && ways.powered.contains(&to);
+                match are_on && !ways.cut.contains_key(&(from, to)) {
+                    true => (true, ways.delay(from, to)),
+                    false => (false, ways.chance.ms(RESEND_MS.0, RESEND_MS.1)),
+                }
+            };
+            SimRuntime::sleep(pause).await;
+            if arrives {
+                return true;
+            }
+        }
+        false
+    }
+
     /// Removes the listener at `place`.
     pub fn deafen(&self, place: MachineIndex) {
         let listener = self.0.lock().listeners.remove(&place);

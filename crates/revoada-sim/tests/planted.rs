@@ -25,6 +25,7 @@ fn scenario(bug: Bug) -> Scenario {
         Bug::DeclaresBlindly | Bug::IgnoresRefusals => Scenario::Declarations,
         Bug::DeclaresEarly => Scenario::Upgrades,
         Bug::FencesAtOnce | Bug::RenewsAlone => Scenario::Fences,
+        Bug::FencesJobsEarly | Bug::DropsUnansweredReports | Bug::ForgetsDataOfLostWork => Scenario::Jobs,
         Bug::VotesForAnybody
         | Bug::CountsOldTerms
         | Bug::PromotesLaggards
@@ -60,9 +61,12 @@ fn needs_assertions(bug: Bug) -> bool {
 
 /// Returns the oracles that report the bug in the first seed that reveals it; none if no seed does.
 fn search(name: &str, bug: Bug) -> Vec<&'static str> {
-    let mut options = SimulationOptions {
-        scenario: scenario(bug),
-        ..SimulationOptions::default()
+    let mut options = match scenario(bug) {
+        Scenario::Jobs => SimulationOptions::of(Scenario::Jobs),
+        scenario => SimulationOptions {
+            scenario,
+            ..SimulationOptions::default()
+        },
     };
     let run = match bug {
         Bug::AdmitsForgetful => old_disk::run,

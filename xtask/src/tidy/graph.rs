@@ -22,6 +22,10 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("revoada-core", &["revoada-attest"]),
     ("revoada-store", &["revoada-core"]),
     ("revoada-scheduler", &["revoada-core"]),
+    (
+        "revoada-liveness",
+        &["revoada-scheduler", "revoada-store", "revoada-core", "revoada-attest"],
+    ),
     ("revoada-net", &[]),
     ("revoada-volumes", &[]),
     ("revoada-supervise", &["revoada-net", "revoada-core"]),
@@ -75,6 +79,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "revoada-agent",
         &[
+            "revoada-liveness",
             "revoada-scheduler",
             "revoada-supervise",
             "revoada-volumes",
@@ -95,6 +100,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "revoada-jobs",
         &[
+            "revoada-liveness",
             "revoada-rpc",
             "revoada-scheduler",
             "revoada-agent",
@@ -155,6 +161,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "revoada-sim",
         &[
+            "revoada-liveness",
+            "revoada-scheduler",
             "revoada-node",
             "revoada-mesh",
             "revoada-faces",

@@ -48,6 +48,14 @@ const RULES: &[ForbiddenNamesRule] = &[
         why: "core and the scheduler have no tasks, clocks, files, sockets, environment, unordered maps or randomness",
     },
     ForbiddenNamesRule {
+        below: &["crates/revoada-liveness/"],
+        // Its tests run on tokio.
+        but: Some("crates/revoada-liveness/src/storage.rs"),
+        but_tests: true,
+        names: &["tokio", "Instant", "SystemTime", "std::fs", "std::net", "HashMap"],
+        why: "the simulation runs the decisions about liveness on virtual time",
+    },
+    ForbiddenNamesRule {
         below: &["crates/revoada-attest/"],
         but: None,
         but_tests: true,

@@ -56,7 +56,7 @@ pub(super) fn taken_port(of: &AllocationContext) -> Option<String> {
     ports
         .filter(|port| port.has_protocol(PortProtocol::Tcp))
         .find_map(|port| {
-            let ip: IpAddr = port.host_ip.parse().unwrap_or(of.settings.address);
+            let ip: IpAddr = port.host_ip.parse().unwrap_or(of.settings.address.get());
             let address = SocketAddr::new(ip, port.value);
             let socket = if ip.is_ipv4() {
                 TcpSocket::new_v4()

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use revoada_liveness::HeldLease;
 use revoada_scheduler::limits::TASK_EVENTS_KEPT;
 use revoada_scheduler::{
     AllocationHealth, AllocationState, ClientStatus, StringMap, TaskEvent, TaskPhase, TaskSpec, TaskState,
@@ -156,10 +157,8 @@ pub(super) struct AllocationBoard {
     pub listening: Vec<u16>,
     /// The end of the group's `shutdown_delay` on the clock of leases, once its services are deregistered.
     pub shutdown_at_ms: Option<u64>,
-    /// Its newest lease.
-    pub lease: Option<LeaseDeadlines>,
-    /// A task has started under that lease or an earlier one, so its end is final.
-    pub is_lease_used: bool,
+    /// Its lease, if it is exclusive.
+    pub lease: HeldLease,
 }
 
 impl AllocationBoard {
@@ -178,8 +177,7 @@ impl AllocationBoard {
             checked_pids: Vec::new(),
             listening: Vec::new(),
             shutdown_at_ms: None,
-            lease: None,
-            is_lease_used: false,
+            lease: HeldLease::default(),
         };
         for task in &context.group.tasks {
             board.live_mut(&task.name);
@@ -305,7 +303,7 @@ impl AllocationBoard {
 
     /// Ends the allocation if its lease has run out.
     pub fn check_lease(&mut self, now_ms: u64) {
-        if self.is_lease_used && self.lease.is_some_and(|lease| now_ms >= lease.kill_at_ms) {
+        if self.lease.has_run_out(now_ms) {
             self.end(AllocationEnding::LeaseOver);
         }
     }
@@ -314,7 +312,7 @@ impl AllocationBoard {
     pub fn renew(&mut self, lease: LeaseDeadlines, now_ms: u64) {
         self.check_lease(now_ms);
         if self.progress.ending != Some(AllocationEnding::LeaseOver) {
-            self.lease = self.lease.max(Some(lease));
+            self.lease.renew(lease, now_ms);
         }
     }
 

@@ -351,7 +351,11 @@ impl AllocationRunner {
             self.board.send_if_modified(|board| {
                 let (before, now) = (board.progress.ending, boot_time_ms());
                 board.check_lease(now);
-                lease_end_ms = board.lease.map(|lease| lease.kill_at_ms).filter(|end| now < *end);
+                lease_end_ms = board
+                    .lease
+                    .deadlines
+                    .map(|lease| lease.kill_at_ms)
+                    .filter(|end| now < *end);
                 health.check(board, Instant::now()) || board.progress.ending != before
             });
             let verdict = health.next_check();
@@ -363,10 +367,12 @@ impl AllocationRunner {
         }
     }
 
-    /// Runs the checks, and starts them again when an update in place changes the services.
+    /// Runs the checks, and starts them again when an update in place changes the services, or the node's address changes.
     async fn keep_services(self: &Arc<Self>) {
+        let mut machine = self.agent.fingerprint.subscribe();
         loop {
-            let context = self.context();
+            let (context, address) = (self.context(), machine.borrow().address.clone());
+            let has_moved = async { drop(machine.wait_for(|machine| machine.address != address).await) };
             let is_outdated = |board: &AllocationBoard| {
                 let (old, new) = (&context, &board.context);
                 let mut pairs = old.group.tasks.iter().zip(&new.group.tasks);
@@ -378,6 +384,7 @@ impl AllocationRunner {
             tokio::select! {
                 biased;
                 () = self.until(&is_outdated) => {}
+                () = has_moved => {}
                 () = self.check(&context) => {}
             }
         }

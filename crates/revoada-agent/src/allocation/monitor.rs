@@ -67,7 +67,7 @@ impl TaskRunner {
         let logs = &spec.log_config;
         SupervisorTerms {
             abandon_at_ms: 0,
-            lease: board.lease,
+            lease: board.lease.deadlines,
             stop_signal: signals::parse(&spec.kill_signal)
                 .map_or_else(|_| spec.kill_signal.clone(), |signal| signal.name),
             kill_timeout_ms: milliseconds(self.kill_timeout(board)),
@@ -141,7 +141,7 @@ impl TaskRunner {
             terms: SupervisorTerms::default(),
         };
         self.of.change(&mut |board| {
-            board.is_lease_used |= board.lease.is_some();
+            board.lease.note_start();
             plan.terms = with_heartbeat(self.terms(board));
         });
         link.send(&line(&plan)).await;
@@ -423,7 +423,10 @@ impl TaskRunner {
 
 /// Returns true if a task may have outlived its lease, and the watchdog may be about to reset the machine.
 fn is_reset_due(board: &AllocationBoard) -> bool {
-    let lease = board.lease.filter(|_| board.is_lease_used && !board.is_dead());
+    let lease = board
+        .lease
+        .deadlines
+        .filter(|_| board.lease.is_used && !board.is_dead());
     lease.is_some_and(|lease| {
         let reset_by_ms = lease.starve_at_ms.saturating_add(milliseconds(RESET_WITHIN));
         (lease.kill_at_ms..reset_by_ms).contains(&boot_time_ms())

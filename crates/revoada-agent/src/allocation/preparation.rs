@@ -132,9 +132,8 @@ impl TaskRunner {
     /// Waits until the lifecycle lets the task start, and an exclusive one has a lease with time left.
     async fn wait_for_turn(&self) {
         let has_turn = |board: &AllocationBoard| board.may_start(self.spec(board));
-        let has_lease = |board: &AllocationBoard| {
-            !board.context.allocation.exclusive || board.lease.is_some_and(|lease| boot_time_ms() < lease.stop_at_ms)
-        };
+        let has_lease =
+            |board: &AllocationBoard| !board.context.allocation.exclusive || board.lease.allows_start(boot_time_ms());
         self.of.until(&has_turn).await;
         if !self.of.read(&has_lease) {
             self.note(

@@ -221,9 +221,9 @@ impl TaskRunner {
     /// Takes over the lease under which an earlier agent has started a run.
     pub fn adopt_lease(&self, board: &mut AllocationBoard, run: &TaskRun) {
         if let Some(lease) = run.lease {
-            let newer = board.lease.replace(lease);
-            board.is_lease_used = true;
-            board.renew(newer.unwrap_or(lease), boot_time_ms());
+            let now_ms = boot_time_ms();
+            board.lease.adopt(lease, now_ms);
+            board.check_lease(now_ms);
         }
     }
 

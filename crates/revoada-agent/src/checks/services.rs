@@ -181,7 +181,7 @@ pub(super) fn address_of(of: &AllocationContext, label: &str) -> (String, u16) {
         .and_then(|port| port.host_ip.parse::<IpAddr>().ok())
         .filter(|host| !host.is_unspecified());
     (
-        host.unwrap_or(of.settings.address).to_string(),
+        host.unwrap_or(of.settings.address.get()).to_string(),
         found.map_or(number, |port| port.value),
     )
 }

@@ -316,7 +316,7 @@ fn network_flags(task: &TaskContext, engine: &EngineClient, flags: &mut EngineFl
     for ExtraHost { name, mut address } in extra_hosts(options)? {
         // These two modes have no way of their own to the machine. In the others, `host_gateway` replaces the word.
         if engine.is_podman && address == HOST_GATEWAY && matches!(mode.as_deref(), Some("host" | "none")) {
-            address = task.of.settings.address.to_string();
+            address = task.of.settings.address.get().to_string();
         }
         flags.set("add-host", &format!("{name}:{address}"));
     }

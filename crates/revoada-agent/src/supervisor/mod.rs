@@ -5,7 +5,6 @@
 //! those or the lease run out. Restarts are the agent's matter. Rejected: one supervisor for all tasks, whose death
 //! would end them all.
 
-mod deadlines;
 pub(crate) mod guard;
 pub(crate) mod halt;
 pub(crate) mod link;
@@ -23,6 +22,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use revoada_core::timestamp::milliseconds;
+use revoada_liveness::{StopAction, StopSchedule};
 use revoada_net::backoff::Backoff;
 use revoada_net::listener::accept_waiting;
 use revoada_scheduler::limits::{TASK_MESSAGE_BYTES_MAX, TASKS_OUTLIVE_NODE};
@@ -30,7 +30,6 @@ use rustix::event::{PollFd, PollFlags, poll};
 use rustix::process::{self, Pid, Signal, WaitOptions, WaitStatus};
 use rustix::time::{self, Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec};
 
-use deadlines::{StopAction, StopSchedule};
 use logs::RotatingLog;
 use protocol::{
     LineConnection, SupervisorOrder, SupervisorPlan, SupervisorReport, TaskEndCause, TaskExit, TaskRun, line,
@@ -123,7 +122,9 @@ pub(crate) fn supervise_main(folder: &Path) -> io::Result<()> {
         has_children: false,
         had_container: false,
     };
-    supervisor.schedule.accept(&supervisor.plan.terms, boot_time_ms());
+    supervisor
+        .schedule
+        .accept(&supervisor.plan.terms.stop_terms(), boot_time_ms());
     let exit = supervisor.supervise(folder, &lines);
     supervisor.finish(exit);
     Ok(())
@@ -496,7 +497,7 @@ impl TaskSupervisor {
     fn execute_order(&mut self, order: &[u8]) {
         match serde_json::from_slice(order) {
             Ok(SupervisorOrder::Terms(terms)) => {
-                self.schedule.accept(&terms, boot_time_ms());
+                self.schedule.accept(&terms.stop_terms(), boot_time_ms());
                 self.plan.terms = terms;
             }
             Ok(SupervisorOrder::Signal(name)) => self.signal(&name),

@@ -8,13 +8,12 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use revoada_core::fencing::{BootTime, FenceTiming};
-use revoada_core::timestamp::milliseconds;
+use revoada_liveness::StopTerms;
+pub(crate) use revoada_liveness::{LeaseDeadlines, TaskEndCause};
 use revoada_scheduler::StringMap;
 use serde::{Deserialize, Serialize};
 
 use crate::cgroups;
-use crate::clock::since_boot_ms;
 use crate::confinement::TaskConfinement;
 use crate::driver::{ContainerControl, TaskLaunch};
 use crate::process_table::{self, ProcessStamp};
@@ -33,30 +32,6 @@ pub(crate) fn line(message: &impl Serialize) -> Vec<u8> {
     let mut line = serde_json::to_vec(message).unwrap_or_default();
     line.push(b'\n');
     line
-}
-
-/// The deadlines of an exclusive task: see [`FenceTiming`].
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(default)]
-pub(crate) struct LeaseDeadlines {
-    /// It is killed, and the lease cannot be renewed any more.
-    pub kill_at_ms: u64,
-    /// It does not start any more, and may be asked to stop.
-    pub stop_at_ms: u64,
-    /// The watchdog resets the machine if it is still alive.
-    pub starve_at_ms: u64,
-}
-
-impl LeaseDeadlines {
-    /// Returns the deadlines of a lease whose request was sent at this time.
-    pub fn of(sent: BootTime, timing: &FenceTiming) -> Self {
-        let after = |time| since_boot_ms(sent).saturating_add(milliseconds(time));
-        Self {
-            kill_at_ms: after(timing.kill),
-            stop_at_ms: after(timing.stop),
-            starve_at_ms: after(timing.starve),
-        }
-    }
 }
 
 /// The rotation of a task's logs.
@@ -85,6 +60,18 @@ pub(crate) struct SupervisorTerms {
     pub logs: LogRotation,
     /// It should stop.
     pub should_stop: bool,
+}
+
+impl SupervisorTerms {
+    /// Returns the part that decides when the task stops.
+    pub fn stop_terms(&self) -> StopTerms {
+        StopTerms {
+            abandon_at_ms: self.abandon_at_ms,
+            lease: self.lease,
+            kill_timeout_ms: self.kill_timeout_ms,
+            should_stop: self.should_stop,
+        }
+    }
 }
 
 /// The first message to a supervisor. It is never on a disk, because the environment has secrets.
@@ -132,25 +119,6 @@ pub(crate) enum SupervisorReport {
     Logs(String),
     /// The task has ended, and none of its processes is left.
     Ended(TaskRun),
-}
-
-/// The reason why a task has ended. A later one replaces an earlier one.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub(crate) enum TaskEndCause {
-    /// Its supervisor did not stop it.
-    #[default]
-    Itself,
-    /// It could not start.
-    StartFailure,
-    /// The agent ordered it.
-    Ordered,
-    /// Its machine stopped.
-    Halted,
-    /// Its lease was not renewed in time.
-    Lease,
-    /// No agent showed life.
-    Abandoned,
 }
 
 /// The end of a task.

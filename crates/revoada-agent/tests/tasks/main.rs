@@ -604,6 +604,27 @@ tests! {
         bench.until(id, |state| state.services.first().is_some_and(|service| !service.healthy)).await;
     }
 
+    async fn the_machine_and_its_services_follow_a_new_address(bench) {
+        let (address, present) = tokio::sync::watch::channel([127, 0, 0, 1]);
+        bench.settings.address = revoada_agent::NodeAddress::following(move || (*present.borrow()).into());
+        bench.settings.reserved_ports = [7_100, 20_000].into();
+        let before = bench.agent.fingerprint().borrow().attributes["unique.revoada.started-ms"].clone();
+        let id = bench.run("service", &[task("t", STAYS, json!({"Services": [{"Name": "db"}]}))]);
+        bench.until(id, |state| state.services.iter().any(|service| service.address == "127.0.0.1")).await;
+        bench.agent.detach().await;
+        bench.resume().await;
+        bench.assign();
+        bench.until(id, |state| !state.services.is_empty()).await;
+        address.send_replace([127, 0, 0, 2]);
+        let state = bench.until(id, |state| state.services.iter().any(|service| service.address == "127.0.0.2")).await;
+        assert_eq!(state.tasks["t"].restarts, 0);
+        let mut fingerprint = bench.agent.fingerprint();
+        let machine = fingerprint.wait_for(|machine| machine.address == "127.0.0.2").await.unwrap().clone();
+        assert_eq!(machine.attributes["unique.network.ip-address"], "127.0.0.2");
+        assert_ne!(machine.attributes["unique.revoada.started-ms"], before);
+        assert!(machine.reserved_ports().eq([7_100, 20_000]));
+    }
+
     async fn a_port_that_another_program_holds_is_named_before_the_start(bench) {
         let holder = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let port = AllocatedPort { label: "http".to_owned(), value: holder.local_addr().unwrap().port(), ..Default::default() };

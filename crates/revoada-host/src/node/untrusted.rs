@@ -114,7 +114,7 @@ pub(super) async fn run(
                 options,
                 cluster_file: &cluster_file,
                 region: &region,
-                address: address.get().ip(),
+                address: address.clone(),
                 node: node.clone(),
                 transport: transport.clone(),
             };

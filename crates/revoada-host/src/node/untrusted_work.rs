@@ -1,9 +1,9 @@
 //! Starts what an untrusted node runs for the cluster: its agent, and the registry and the rollouts that serve it.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use revoada_core::cluster_file::ClusterFile;
+use revoada_mesh::addresses::OwnAddress;
 use revoada_mesh::transport::NodeTransport;
 use revoada_node::untrusted::{UntrustedMembership, UntrustedNode};
 use revoada_rpc::NodeRpc;
@@ -21,7 +21,7 @@ pub(super) struct UntrustedWork<'a> {
     pub cluster_file: &'a ClusterFile,
     pub region: &'a str,
     /// The address under which other nodes reach this one.
-    pub address: IpAddr,
+    pub address: Arc<OwnAddress>,
     pub node: Arc<UntrustedNode>,
     pub transport: Arc<NodeTransport>,
 }
@@ -47,7 +47,7 @@ impl UntrustedWork<'_> {
             site: options.config.site(None),
             cluster,
             region: self.region,
-            address: self.address,
+            address: self.address.clone(),
             rpc: rpc.clone(),
             roster,
             upstreams: self.upstreams(),

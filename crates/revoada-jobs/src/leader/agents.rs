@@ -11,28 +11,24 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use revoada_attest::NodeId;
 use revoada_core::error::ErrorKind;
-use revoada_core::timestamp::milliseconds;
+use revoada_liveness::{Heartbeat, HeartbeatLeader, HeartbeatSender, LeaseOffer, answer_heartbeat};
 use revoada_net::http_body::read_within;
 use revoada_nomad::{JobsCluster as _, WorkFailure, reader_with_host_options};
 use revoada_rpc::{NodeStanding, RequestSource};
 use revoada_scheduler::{
-    Allocation, DesiredStatus, JobNamespace, JobRecord, JobRegistration, JobStatus, JobVariable, META_GROUP_NAMES,
-    NamespacedName, NodeFingerprint, VolumeCommand, WorkCommand, WorkId, WorkNode, WorkNodeStatus, WorkRefused,
-    WorkState,
+    Allocation, AllocationState, DesiredStatus, JobNamespace, JobRecord, JobRegistration, JobStatus, JobVariable,
+    META_GROUP_NAMES, NamespacedName, NodeFingerprint, WorkCommand, WorkId, WorkNode, WorkRefused, WorkState,
 };
 use tokio::sync::watch;
-use tokio::time::Instant;
 
-use super::term::{AgentContact, TermState};
+use super::term::TermState;
 use super::{DEPOSED_HEADER, LeadingTerm, reports};
 use crate::assignment::StreamedAssignment;
 use crate::caller::ForwardedCaller;
 use crate::limits::{
     HEARTBEAT_FULL_BYTES, HEARTBEAT_WAIT_MAX, ID_BYTES_MAX, REQUEST_BYTES_MAX, UNTRUSTED_HEARTBEAT_BYTES_MAX,
 };
-use crate::message::{
-    Heartbeat, HeartbeatAnswer, ResourceJob, encode, nomad_refusal, not_leader, path, read_json, reroot,
-};
+use crate::message::{ResourceJob, encode, nomad_refusal, not_leader, path, read_json, reroot};
 
 /// Returns the allocation of the path `/v1/client/allocation/ID/connect`.
 pub fn connected_allocation(path: &str) -> Option<WorkId> {
@@ -120,13 +116,47 @@ impl LeadingTerm {
     }
 }
 
+impl HeartbeatLeader for TermState {
+    type Error = WorkFailure;
+
+    fn offer(&self) -> LeaseOffer {
+        LeaseOffer {
+            epoch: self.storage.epoch,
+            interval: self.heartbeats().interval,
+            timing: self.timing,
+            is_after_restore: self.restored.is_some(),
+        }
+    }
+
+    fn state(&self) -> Arc<WorkState> {
+        self.committed()
+    }
+
+    async fn store(&self, command: WorkCommand) -> Result<bool, WorkFailure> {
+        match self.execute(command).await {
+            Err(WorkFailure::NotStored(_)) => Ok(false),
+            result => result.map(|_| true),
+        }
+    }
+
+    async fn confirm_term(&self) -> Result<(), WorkFailure> {
+        Ok(self.confirm().await?)
+    }
+
+    fn bound_states(&self, sender: &HeartbeatSender, states: &mut BTreeMap<WorkId, AllocationState>) {
+        if !sender.trusted {
+            reports::bound_states(&self.committed(), sender.node, states);
+        }
+    }
+}
+
 impl TermState {
     async fn heartbeat(&self, key: NodeId, standing: NodeStanding, request: Request) -> Result<Response, WorkFailure> {
         let (node, is_trusted) = (WorkId::of_bytes(key.as_bytes()), standing.trusted);
         let source = request.extensions().get::<RequestSource>().copied();
         // Before any wait, which is no silence of the node. A lease counts from the sending, which is earlier still.
-        let arrived = Instant::now();
-        self.contacts.lock().insert(node, AgentContact { key, arrived });
+        self.monitor.lock().heard(node, self.began.elapsed());
+        self.keys.lock().insert(node, key);
         let (mut turn, bytes_max) = match standing.trusted {
             true => (None, REQUEST_BYTES_MAX),
             false => (Some(self.untrusted.turn(node).await), UNTRUSTED_HEARTBEAT_BYTES_MAX),
@@ -138,61 +168,12 @@ impl TermState {
         let heartbeat = body
             .map_err(std::io::Error::from)
             .and_then(|body| Ok(serde_json::from_slice(&body)?));
-        let Heartbeat {
-            mut fingerprint,
-            states,
-            volumes,
-        } = heartbeat.map_err(|error| invalid(&error))?;
-        let known = self.committed().get::<WorkNode>(&node).cloned();
+        let mut heartbeat: Heartbeat = heartbeat.map_err(|error| invalid(&error))?;
         if let Some(RequestSource(source)) = source.filter(|_| !is_trusted) {
-            fingerprint = self.checked_fingerprint(node, fingerprint, source);
+            heartbeat.fingerprint = self.checked_fingerprint(node, heartbeat.fingerprint, source);
         }
-        let is_registered = known.as_ref().is_some_and(|known| {
-            known.status == WorkNodeStatus::Ready
-                && (&known.name, known.trusted) == (&standing.name, standing.trusted)
-                && fingerprint
-                    .as_ref()
-                    .is_none_or(|fingerprint| *fingerprint == known.fingerprint)
-        });
-        let mut answer = HeartbeatAnswer {
-            epoch: self.storage.epoch,
-            needs_fingerprint: known.is_none() && fingerprint.is_none(),
-            is_unstored: false,
-            interval_ms: milliseconds(self.heartbeats().interval.min(self.timing.renew)),
-            leased: Vec::new(),
-            hold_ms: self.timing.hold_ms(),
-            takes_volumes: self.committed().records_volumes(),
-        };
-        if !is_registered && let Some(fingerprint) = fingerprint.or_else(|| Some(known?.fingerprint.clone())) {
-            let NodeStanding { name, trusted, .. } = standing;
-            let command = WorkCommand::RegisterNode {
-                node,
-                name,
-                trusted,
-                fingerprint,
-            };
-            answer.is_unstored |= !self.store(command).await?;
-        }
-        if let Some(report) = volumes.filter(|_| answer.takes_volumes && !answer.needs_fingerprint) {
-            let report = Arc::unwrap_or_clone(report);
-            answer.is_unstored |= !self
-                .store(WorkCommand::Volume(VolumeCommand::Report { node, report }))
-                .await?;
-        }
-        if !states.is_empty() && !answer.needs_fingerprint {
-            let mut states: BTreeMap<_, _> = states
-                .into_iter()
-                .map(|(id, state)| (id, Arc::unwrap_or_clone(state)))
-                .collect();
-            if !is_trusted {
-                reports::bound_states(&self.committed(), node, &mut states);
-            }
-            answer.is_unstored |= !self.store(WorkCommand::Report { node, states }).await?;
-        }
-        if self.restored.is_none() && !self.leasable(node).is_empty() {
-            self.confirm().await?;
-            answer.leased = self.leasable(node);
-        }
+        let NodeStanding { name, trusted, .. } = standing;
+        let answer = answer_heartbeat(self, HeartbeatSender { node, name, trusted }, heartbeat).await?;
         Ok(encode(&answer).into_response())
     }
 
@@ -214,22 +195,6 @@ impl TermState {
         machine.address = checked(&machine);
         reports::bound_fingerprint(&mut machine);
         Some(machine)
-    }
-
-    /// Executes a command of a heartbeat. Returns false if the log did not take it: a full keyspace must not end leases.
-    async fn store(&self, command: WorkCommand) -> Result<bool, WorkFailure> {
-        match self.execute(command).await {
-            Err(WorkFailure::NotStored(_)) => Ok(false),
-            result => result.map(|_| true),
-        }
-    }
-
-    /// Returns the exclusive allocations of a node that may run. One that is being stopped keeps its lease for that.
-    fn leasable(&self, node: WorkId) -> Vec<WorkId> {
-        let state = self.states.borrow();
-        let allocations = state.allocations_of_node(node);
-        let may_run = allocations.filter(|one| one.exclusive && !one.fenced && !one.state.status.is_terminal());
-        may_run.map(|one| one.id).collect()
     }
 
     /// Opens the stream of a node's assignment, which replaces its former one.

@@ -8,10 +8,10 @@ mod batch;
 #[cfg(test)]
 mod fixtures;
 mod images;
-mod liveness;
+mod launches;
+mod probe;
 mod reports;
 mod stale_copy;
-mod storage;
 mod term;
 mod untrusted;
 mod upkeep;
@@ -23,13 +23,14 @@ use revoada_core::FeatureLevel;
 use revoada_core::error::ErrorChain;
 use revoada_core::fencing::FenceTiming;
 use revoada_core::keyspace::Revision;
+use revoada_liveness::{LoadedWork, NodeMonitor, TakenWorkStorage, WorkStorage};
 use revoada_mesh::consensus::Consensus;
 use revoada_mesh::keyspace::{EntropySource, WallClock};
 use revoada_net::backoff::Backoff;
 use revoada_net::task;
 use revoada_nomad::{JobsUnavailable, NomadApi, WorkFailure};
 use revoada_rpc::NodeRpc;
-use revoada_scheduler::{VolumeCommand, WorkCommand, WorkOutcome, WorkState};
+use revoada_scheduler::{WorkCommand, WorkOutcome, WorkState};
 use revoada_store::access::AccessControl;
 use revoada_store::audit::AuditTrail;
 use revoada_store::{Keyspace, KeyspaceError, StoreError};
@@ -39,8 +40,6 @@ use tokio::time::Instant;
 pub(crate) use self::agents::connected_allocation;
 use self::batch::{ExecutedBatch, ExecutedCommand};
 pub use self::stale_copy::StaleReads;
-use self::storage::TakenWorkStorage;
-pub(crate) use self::storage::WorkStorage;
 pub(crate) use self::term::LeadingTerm;
 use self::term::TermState;
 use self::untrusted::UntrustedShares;
@@ -183,17 +182,13 @@ impl TermLoop {
         let mut seed = [0; 32];
         (settings.entropy)(&mut seed).map_err(|error| StoreError::unavailable_because("no random bytes", error))?;
         let (restored, now_ns) = (storage.restored(&view), settings.now_ns());
-        let loaded = task::blocking(move || {
-            let mut state = WorkStorage::load(&view, seed)?;
-            state.take_over(now_ns);
-            if restored.is_some() && state.records_volumes() {
-                drop(state.execute(WorkCommand::Volume(VolumeCommand::CancelDeletions), now_ns));
-            }
-            let changes = state.take_changes();
-            Ok::<_, StoreError>((state, changes))
-        });
-        let (working, changes) = loaded.await?;
-        if changes.len() > 1 && !storage.commit(changes).await? {
+        let loading = storage.clone();
+        let loaded = task::blocking(move || loading.take_over(&view, seed, now_ns)).await?;
+        let LoadedWork {
+            state: working,
+            changes,
+        } = loaded;
+        if !changes.is_empty() && !storage.commit(changes).await? {
             return Err(StoreError::unavailable("another leader has taken over the jobs"));
         }
         let (sender, commands) = mpsc::channel(COMMANDS_WAITING_MAX);
@@ -206,10 +201,11 @@ impl TermLoop {
             began: Instant::now(),
             timing,
             restored,
+            monitor: parking_lot::Mutex::new(NodeMonitor::new(settings.election_timeout, storage.hold())),
             storage,
             commands: sender,
             states: states.subscribe(),
-            contacts: parking_lot::Mutex::default(),
+            keys: parking_lot::Mutex::default(),
             untrusted: UntrustedShares::default(),
             assignments: parking_lot::Mutex::default(),
         });
@@ -239,7 +235,7 @@ impl TermLoop {
             // First in the batch: they hold for the state as it is now.
             let own = self.upkeep.commands(&self.working, now_ns).into_iter();
             batch.splice(..0, own.map(|command| QueuedCommand { command, answer: None }));
-            let is_due = self.due_ns.is_some_and(|due_ns| due_ns <= now_ns);
+            let is_due = self.due_ns.is_some_and(|due_ns| due_ns <= now_ns) || self.working.is_clock_set_back(now_ns);
             if (is_due || !batch.is_empty()) && !self.commit(&mut batch, now_ns).await {
                 break;
             }

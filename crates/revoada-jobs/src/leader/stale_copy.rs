@@ -4,13 +4,14 @@ use std::sync::Arc;
 
 use revoada_core::error::ErrorChain;
 use revoada_core::keyspace::Revision;
+use revoada_liveness::WorkStorage;
 use revoada_net::task;
 use revoada_scheduler::WorkState;
 use revoada_store::StoreError;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-use super::{LeaderSettings, WorkStorage};
+use super::LeaderSettings;
 use crate::limits::STALE_STATE_KEPT;
 
 /// A node's copy of the jobs for stale reads. It is empty while the cluster has a leader.

@@ -14,15 +14,14 @@ use revoada_core::FeatureLevel;
 use revoada_core::error::ErrorChain;
 use revoada_core::fencing::FenceTiming;
 use revoada_core::keyspace::Revision;
+use revoada_liveness::{HeartbeatTiming, MachineAnswer, NodeMonitor, WorkStorage};
 use revoada_nomad::{JobsCluster, JobsMember, JobsUnavailable, NomadApi, WorkFailure};
 use revoada_rpc::{NodeRpc, RpcLane};
 use revoada_scheduler::{JobDocument, WorkCommand, WorkId, WorkNode, WorkNodeStatus, WorkOutcome, WorkState};
-use revoada_store::Consistency;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-use super::liveness::{HeartbeatTiming, MachineAnswer, probe};
-use super::storage::WorkStorage;
+use super::probe::probe;
 use super::untrusted::UntrustedShares;
 use super::{LeaderSettings, QueuedCommand};
 use crate::image_digests;
@@ -51,13 +50,6 @@ impl LeadingTerm {
     }
 }
 
-/// The last heartbeat of a node in this term.
-#[derive(Debug, Clone, Copy)]
-pub struct AgentContact {
-    pub key: NodeId,
-    pub arrived: Instant,
-}
-
 /// Everything that the loop of a term shares with the handlers of requests.
 pub struct TermState {
     pub settings: Arc<LeaderSettings>,
@@ -73,7 +65,10 @@ pub struct TermState {
     pub storage: WorkStorage,
     pub(super) commands: mpsc::Sender<QueuedCommand>,
     pub states: watch::Receiver<Arc<WorkState>>,
-    pub contacts: Mutex<BTreeMap<WorkId, AgentContact>>,
+    /// The liveness of the nodes. Its times count from `began`.
+    pub monitor: Mutex<NodeMonitor>,
+    /// The keys of the nodes that have sent heartbeats.
+    pub keys: Mutex<BTreeMap<WorkId, NodeId>>,
     pub untrusted: UntrustedShares,
     /// Wakes the stream of each node's assignment. Dropping a sender ends the stream.
     pub assignments: Mutex<BTreeMap<WorkId, watch::Sender<()>>>,
@@ -81,17 +76,12 @@ pub struct TermState {
 
 impl TermState {
     pub fn is_current(&self) -> bool {
-        let mut is_own = false;
-        self.settings
-            .keyspace
-            .look(&mut |view| is_own = self.storage.is_own(view));
-        is_own && self.settings.leads_in() == Some(self.raft_term)
+        self.storage.is_current() && self.settings.leads_in() == Some(self.raft_term)
     }
 
     /// Confirms with a majority that the term had not ended at the time of the call.
     pub async fn confirm(&self) -> Result<(), JobsUnavailable> {
-        let view = self.settings.keyspace.view(Consistency::Linearizable).await;
-        let is_own = view.is_ok_and(|view| self.storage.is_own(&view)) && self.is_current();
+        let is_own = self.storage.confirm().await && self.is_current();
         is_own.then_some(()).ok_or(JobsUnavailable)
     }
 
@@ -101,26 +91,22 @@ impl TermState {
     }
 
     pub fn heartbeats(&self) -> HeartbeatTiming {
-        let nodes = self.states.borrow().all::<WorkNode>().len();
-        HeartbeatTiming::of(nodes, self.settings.election_timeout)
+        let state = self.committed();
+        self.monitor.lock().timing(&state)
     }
 
     /// Returns the time since a node's last heartbeat, or since the start of the term.
     pub fn silence_of(&self, node: WorkId) -> Duration {
-        self.contacts
-            .lock()
-            .get(&node)
-            .map_or(self.began, |contact| contact.arrived)
-            .elapsed()
+        self.monitor.lock().silence_of(node, self.began.elapsed())
     }
 
     /// Returns the silence after which no lease of any leader is valid on a node.
     pub fn fence_silence(&self) -> Duration {
-        FenceTiming::with_hold(self.storage.hold()).silence()
+        self.monitor.lock().fence_silence()
     }
 
     pub fn key_of(&self, node: WorkId) -> Option<NodeId> {
-        let known = self.contacts.lock().get(&node).map(|contact| contact.key);
+        let known = self.keys.lock().get(&node).copied();
         known.or_else(|| {
             self.roster
                 .nodes()

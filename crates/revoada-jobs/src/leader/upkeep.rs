@@ -8,14 +8,15 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use revoada_core::FeatureLevel;
 use revoada_core::resource::{ResourceRef, key};
+use revoada_liveness::MachineAnswer;
 use revoada_scheduler::{
-    ClientStatus, JobRecord, JobResource, NamespacedName, VolumeCommand, WorkCommand, WorkId, WorkNode, WorkNodeStatus,
-    WorkState,
+    JobRecord, JobResource, NamespacedName, VolumeCommand, WorkCommand, WorkId, WorkNode, WorkNodeStatus, WorkState,
 };
 use tokio::time::Instant;
 
 use super::agents::secrets_of;
-use super::liveness::{MachineAnswer, probe, verdict};
+use super::launches::PeriodicLaunches;
+use super::probe::probe;
 use super::term::TermState;
 use crate::limits::{CLUSTER_POLL_INTERVAL, LIVENESS_POLL_INTERVAL};
 
@@ -25,7 +26,6 @@ const VOLUME_RECORDS: FeatureLevel = FeatureLevel::up_to(7);
 /// The result of a probe.
 struct FinishedProbe {
     node: WorkId,
-    began: Instant,
     answer: MachineAnswer,
 }
 
@@ -33,10 +33,7 @@ pub struct LeaderUpkeep {
     term: Arc<TermState>,
     probes: FuturesUnordered<BoxFuture<'static, FinishedProbe>>,
     finished: Vec<FinishedProbe>,
-    /// The end of the last probe of each silent node; none while one runs.
-    probed: BTreeMap<WorkId, Option<Instant>>,
-    /// The next launch of each periodic job.
-    launches: BTreeMap<NamespacedName, u64>,
+    launches: PeriodicLaunches,
     /// The key of the resource of each job that runs one.
     resources: BTreeMap<NamespacedName, bytes::Bytes>,
     nodes_checked: Instant,
@@ -53,19 +50,12 @@ fn key_of_resource(resource: &JobResource) -> bytes::Bytes {
     })
 }
 
-fn next_launch(state: &WorkState, job: &NamespacedName, after_ns: u64) -> Option<u64> {
-    let version = state.newest_version(job).filter(|version| !version.stop)?;
-    let is_parameterized = version.job.parameterized_job.is_some() && !version.job.dispatched;
-    revoada_jobspec::next_launch_ns(version.job.periodic.as_ref().filter(|_| !is_parameterized)?, after_ns)
-}
-
 impl LeaderUpkeep {
     pub fn new(term: Arc<TermState>, state: &WorkState) -> Self {
         let mut upkeep = Self {
             probes: FuturesUnordered::new(),
             finished: Vec::new(),
-            probed: BTreeMap::new(),
-            launches: BTreeMap::new(),
+            launches: PeriodicLaunches::default(),
             resources: BTreeMap::new(),
             nodes_checked: term.began,
             cluster_checked: term.began,
@@ -89,14 +79,11 @@ impl LeaderUpkeep {
             if change.before.map(unchanged) == change.after.map(unchanged) {
                 continue;
             }
-            if let Some(job) = change.before {
-                self.launches.remove(&job.key);
+            if let Some(job) = change.after.or(change.before) {
+                self.launches.plan(after, &job.key, self.term.settings.now_ns());
                 self.resources.remove(&job.key);
             }
             let Some(job) = change.after else { continue };
-            let submitted_ns = after.newest_version(&job.key).map_or(0, |version| version.submit_ns);
-            let next = next_launch(after, &job.key, job.last_launch_ns.max(submitted_ns));
-            self.launches.extend(next.map(|next| (job.key.clone(), next)));
             self.resources.extend(
                 job.resource
                     .as_ref()
@@ -125,7 +112,7 @@ impl LeaderUpkeep {
         if self.nodes_checked.elapsed() >= LIVENESS_POLL_INTERVAL {
             self.nodes_checked = Instant::now();
             self.check_liveness(state, &mut commands);
-            self.launch(state, now_ns, &mut commands);
+            self.launches.launch(state, now_ns, &mut commands);
         }
         if self.cluster_checked.elapsed() >= CLUSTER_POLL_INTERVAL {
             self.cluster_checked = Instant::now();
@@ -136,13 +123,10 @@ impl LeaderUpkeep {
     }
 
     fn judge(&mut self, state: &WorkState, commands: &mut Vec<WorkCommand>) {
-        for FinishedProbe { node, began, answer } in self.finished.drain(..) {
-            self.probed.insert(node, Some(Instant::now()));
-            let silent = self.term.silence_of(node);
-            let Some(known) = state.get::<WorkNode>(&node).filter(|_| silent > began.elapsed()) else {
-                continue;
-            };
-            if let Some(status) = verdict(answer, silent).filter(|status| *status > known.status) {
+        for FinishedProbe { node, answer } in self.finished.drain(..) {
+            let now = self.term.began.elapsed();
+            let status = self.term.monitor.lock().judge(state, node, answer, now);
+            if let (Some(status), Some(known)) = (status, state.get::<WorkNode>(&node)) {
                 let name = &known.name;
                 let mut allocations = state.allocations_of_node(node);
                 match status {
@@ -160,48 +144,16 @@ impl LeaderUpkeep {
     }
 
     fn check_liveness(&mut self, state: &WorkState, commands: &mut Vec<WorkCommand>) {
-        let timing = self.term.heartbeats();
-        for node in state.all::<WorkNode>() {
-            let (id, silent) = (node.id, self.term.silence_of(node.id));
-            if node.status == WorkNodeStatus::Down {
-                let mut allocations = state.allocations_of_node(id);
-                if silent >= self.term.fence_silence()
-                    && allocations.any(|one| one.exclusive && !one.fenced && one.state.status == ClientStatus::Lost)
-                {
-                    commands.push(WorkCommand::FenceNode(id));
-                }
-                continue;
-            }
-            let has_rested = |ended: &Option<Instant>| ended.is_some_and(|ended| ended.elapsed() >= timing.interval);
-            if silent >= timing.silence && self.probed.get(&id).is_none_or(has_rested) {
-                self.probed.insert(id, None);
-                let address = self.term.key_of(id).and_then(|key| self.term.roster.address(&key));
-                let began = Instant::now();
-                self.probes.push(Box::pin(async move {
-                    let answer = probe(address, timing.silence * 3 / 4).await;
-                    FinishedProbe {
-                        node: id,
-                        began,
-                        answer,
-                    }
-                }));
-            }
+        let (limit, now) = (self.term.heartbeats().probe_limit(), self.term.began.elapsed());
+        let orders = self.term.monitor.lock().check(state, now);
+        commands.extend(orders.commands);
+        for node in orders.probes {
+            let address = self.term.key_of(node).and_then(|key| self.term.roster.address(&key));
+            self.probes.push(Box::pin(async move {
+                let answer = probe(address, limit).await;
+                FinishedProbe { node, answer }
+            }));
         }
-    }
-
-    fn launch(&mut self, state: &WorkState, now_ns: u64, commands: &mut Vec<WorkCommand>) {
-        self.launches.retain(|job, due_ns| {
-            if *due_ns > now_ns {
-                return true;
-            }
-            // Launches that were missed without a leader are made up for once.
-            let has_missed = next_launch(state, job, *due_ns).is_some_and(|second| second <= now_ns);
-            commands.push(WorkCommand::Launch {
-                job: job.clone(),
-                scheduled_ns: Some(if has_missed { now_ns } else { *due_ns }),
-            });
-            next_launch(state, job, now_ns).map(|next| *due_ns = next).is_some()
-        });
     }
 
     /// Drains the nodes that are out of service, and forgets those that were removed.

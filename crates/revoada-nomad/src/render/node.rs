@@ -48,10 +48,11 @@ fn node_resources(node: &WorkNode) -> Value {
     let rest = object! {
         Networks: vec![network], Devices: Null, MinDynamicPort: *ports.start(), MaxDynamicPort: *ports.end(),
     };
-    let no_ports = object! { Networks: object! { ReservedHostPorts: "" } };
+    let reserved: Vec<String> = machine.reserved_ports().map(|port| port.to_string()).collect();
+    let own_ports = object! { Networks: object! { ReservedHostPorts: reserved.join(",") } };
     object! {
         NodeResources: merged(sized(cpu, machine.memory_mb, machine.disk_mb), rest),
-        ReservedResources: merged(sized(object! { CpuShares: 0 }, 0, 0), no_ports),
+        ReservedResources: merged(sized(object! { CpuShares: 0 }, 0, 0), own_ports),
     }
 }
 

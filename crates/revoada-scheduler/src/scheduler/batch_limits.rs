@@ -27,7 +27,8 @@ impl JobPass<'_> {
         }
         let limit = |key: &str| group.meta.get(key)?.parse::<u64>().ok();
         if let Some(seconds) = limit(META_DEADLINE_SECONDS) {
-            let deadline_ns = self.version.submit_ns.saturating_add(seconds.saturating_mul(SECOND_NS));
+            let submitted_ns = self.state.plausible_ns(self.version.submit_ns);
+            let deadline_ns = submitted_ns.saturating_add(seconds.saturating_mul(SECOND_NS));
             if deadline_ns <= self.state.now_ns() {
                 self.stop_overdue(pass, instances);
                 return Vec::new();

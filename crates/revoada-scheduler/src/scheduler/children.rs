@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
+use super::clock::is_far_ahead;
 use super::evaluations::EvaluationCause;
 use super::submissions::edited;
 use crate::{
@@ -254,10 +255,8 @@ impl WorkState {
 
     /// Uses up a time of a schedule. Returns false if it was used before, or if its launch is skipped.
     fn take_turn(&mut self, key: &NamespacedName, job: &JobSpec, time_ns: u64) -> bool {
-        if self
-            .get::<JobRecord>(key)
-            .is_none_or(|job| job.last_launch_ns >= time_ns)
-        {
+        let is_used = |last_ns| last_ns >= time_ns && !is_far_ahead(last_ns, time_ns.max(self.now_ns()));
+        if self.get::<JobRecord>(key).is_none_or(|job| is_used(job.last_launch_ns)) {
             return false;
         }
         if let Some(record) = self.edit::<JobRecord>(key) {

@@ -16,6 +16,7 @@ use crate::{
     NamespacedName, TaskGroup, TaskPhase, VolumeRequest, WorkId, WorkNode, WorkNodeStatus, WorkOutcome, WorkState,
     is_volume_name, limits,
 };
+use revoada_core::planted::{Bug, is_planted};
 use revoada_core::text::shell_word;
 
 pub(super) const NAMED_VOLUME: &str = "volume:";
@@ -408,6 +409,9 @@ impl WorkState {
 
     /// Drops the claim of an allocation that has ended without a start. A claim that a user gave up does not come back.
     pub(super) fn update_claim_at_end(&mut self, ended: &Allocation) {
+        if is_planted(Bug::ForgetsDataOfLostWork) && ended.state.status == ClientStatus::Lost {
+            self.remove_claims(&ended.job, Some(&ended.group), Some(ended.node));
+        }
         if !has_started(ended) {
             self.update_claim(ended);
         }

@@ -406,7 +406,8 @@ impl JobPass<'_> {
         let mut failure = None;
         for group in deployment.groups.values() {
             let is_done = self.is_done(group);
-            let reason = match group.require_progress_by_ns {
+            let (stored_ns, span_ns) = (group.require_progress_by_ns, group.progress_deadline_ns);
+            let reason = match self.state.plausible_deadline_ns(stored_ns, span_ns) {
                 _ if group.progress_deadline_ns == 0 && group.unhealthy > 0 => UNHEALTHY,
                 deadline_ns if is_done || deadline_ns == 0 => continue,
                 deadline_ns if deadline_ns <= self.state.now_ns() => "Failed due to progress deadline",

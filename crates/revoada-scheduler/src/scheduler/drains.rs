@@ -95,6 +95,10 @@ impl WorkState {
         let Some(drain) = &node.drain else {
             return;
         };
+        let drain = &NodeDrain {
+            started_ns: self.plausible_ns(drain.started_ns),
+            ..drain.clone()
+        };
         if drain.pause_ns > 0 {
             return self.end_pause_when_due(node, drain);
         }

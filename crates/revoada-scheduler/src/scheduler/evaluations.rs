@@ -117,7 +117,8 @@ impl JobPass<'_> {
     pub fn begin_evaluation(&mut self) {
         let now_ns = self.state.now_ns();
         self.due = self.evaluations_with(EvaluationStatus::Pending);
-        self.due.retain(|evaluation| evaluation.wait_until_ns <= now_ns);
+        self.due
+            .retain(|evaluation| self.state.wait_ends_ns(evaluation) <= now_ns);
         self.due.sort_by_key(|evaluation| evaluation.indexes.create);
         let woken = self.evaluations_with(EvaluationStatus::Blocked).pop();
         let woken = woken.filter(|_| self.cause == EvaluationCause::QUEUED);

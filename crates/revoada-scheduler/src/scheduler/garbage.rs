@@ -179,7 +179,7 @@ impl JobPass<'_> {
             records.sort_by_key(|record| (record.indexes.modify, record.id));
         }
         for (position, record) in records.iter().enumerate() {
-            let expiry_ns = record.modify_ns.saturating_add(kept_ns);
+            let expiry_ns = self.state.plausible_ns(record.modify_ns).saturating_add(kept_ns);
             let is_collected = record.indexes.modify < self.state.memory.collected_index;
             if position >= surplus && expiry_ns > self.state.now_ns() && !is_collected {
                 self.wake_at(expiry_ns);
@@ -226,9 +226,9 @@ impl JobPass<'_> {
         if !(self.version.stop || is_done) || self.is_cut_short || allocations.iter().any(|one| one.may_run()) {
             return;
         }
-        let expiry_ns = job
-            .status_ns
-            .max(self.version.submit_ns)
+        let [ended_ns, submit_ns] = [job.status_ns, self.version.submit_ns].map(|ns| self.state.plausible_ns(ns));
+        let expiry_ns = ended_ns
+            .max(submit_ns)
             .saturating_add(nanoseconds(limits::ENDED_JOB_KEPT));
         if expiry_ns > self.state.now_ns() && job.indexes.modify >= self.state.memory.collected_index {
             self.wake_at(expiry_ns);

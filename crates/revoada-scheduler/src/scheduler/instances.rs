@@ -23,6 +23,7 @@ pub(super) const NOT_NEEDED: &str = "alloc not needed due to job update";
 pub(super) const UPDATED: &str = "alloc is being updated due to job update";
 pub(super) const MIGRATED: &str = "alloc is being migrated";
 pub(super) const LOST: &str = "alloc is lost since its node is down";
+pub(super) const READDRESSED: &str = "alloc is being replaced since its node has a new address";
 const RESCHEDULED: &str = "alloc was rescheduled because it failed";
 
 /// The allocations of one instance.
@@ -355,6 +356,7 @@ impl JobPass<'_> {
             .iter()
             .flat_map(|old| &old.reschedules)
             .map(|event| event.previous_node);
+        let stays = |old: &&Allocation| data.has_data || old.desired_description == READDRESSED;
         let mut query = NodeQuery {
             index: order.index,
             only: order.node.or(companion.as_ref().map(|companion| companion.node)),
@@ -362,7 +364,7 @@ impl JobPass<'_> {
             preferred: pin
                 .as_ref()
                 .map(|pin| pin.claim.node)
-                .or(previous.filter(|_| data.has_data).map(|old| old.node)),
+                .or(previous.filter(stays).map(|old| old.node)),
             avoided: failed.map(|old| old.node).into_iter().chain(earlier).collect(),
             replaced: order.replaced.as_deref().filter(|old| old.is_live()),
         };

@@ -104,7 +104,7 @@ pub(super) struct AllocationSums {
 pub(crate) struct SchedulerMemory {
     /// The time of the present command or run.
     pub(super) now_ns: u64,
-    /// The time at which this leader took over.
+    /// The time at which this leader took over, or saw its clock go back.
     pub(super) taken_over_ns: u64,
     /// The value of [`WorkState::written`] at which the present run ends.
     pub(super) written_max: u64,
@@ -217,6 +217,9 @@ impl WorkState {
         let records = self.clone();
         for allocation in records.all::<Allocation>() {
             self.account(allocation, true);
+        }
+        for node in records.all::<WorkNode>() {
+            self.memory.sums.ports.account_node(node, true);
         }
         for version in records.all::<JobVersion>() {
             self.note_version(version);

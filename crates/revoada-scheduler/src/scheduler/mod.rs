@@ -7,6 +7,7 @@
 mod assignments;
 mod batch_limits;
 mod children;
+mod clock;
 mod commands;
 mod constraints;
 mod data_claims;
@@ -42,6 +43,7 @@ mod tests;
 use std::cmp::Reverse;
 use std::time::Duration;
 
+pub use clock::is_far_ahead;
 use evaluations::EvaluationCause;
 pub(crate) use memory::SchedulerMemory;
 pub use relocation::{CANNOT_MOVE, RebalanceStep};
@@ -126,7 +128,7 @@ impl WorkState {
 
     fn at_next_index<T>(&mut self, now_ns: u64, change: impl FnOnce(&mut Self) -> T) -> T {
         let written = self.written();
-        self.memory.now_ns = now_ns;
+        self.set_clock(now_ns);
         self.advance();
         let result = change(self);
         if self.written() == written {

@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::evaluations::EvaluationCause;
-use super::instances::{LOST, MIGRATED};
+use super::instances::{LOST, MIGRATED, READDRESSED};
+use super::ports::binds_address;
 use super::ranking::NodeRanking;
 use super::sanitize::{bounded_fingerprint, bounded_text};
 use crate::{
-    Allocation, ClientStatus, DesiredStatus, NamespacedName, NodeFingerprint, WorkId, WorkNode, WorkNodeEvent,
+    Allocation, ClientStatus, DesiredStatus, JobType, NamespacedName, NodeFingerprint, WorkId, WorkNode, WorkNodeEvent,
     WorkNodeStatus, WorkOutcome, WorkRefused, WorkState, limits,
 };
 
@@ -58,9 +59,15 @@ impl WorkState {
         if node.drain.is_some() {
             self.memory.marked_drains.insert(id);
         }
-        let has_moved = self
-            .get::<WorkNode>(&id)
+        let old = self.get::<WorkNode>(&id).cloned();
+        let was_open = old.as_ref().is_some_and(|old| old.is_open());
+        let has_moved = old
+            .as_ref()
             .is_some_and(|old| old.fingerprint.address != node.fingerprint.address);
+        if let Some(old) = &old {
+            self.memory.sums.ports.account_node(old, false);
+        }
+        self.memory.sums.ports.account_node(&node, true);
         let held: Vec<Arc<Allocation>> = self
             .allocations_of_node(id)
             .take_while(|_| has_moved)
@@ -78,7 +85,8 @@ impl WorkState {
             self.memory.draining.remove(&id);
         }
         self.memory.mark_blocked();
-        for job in self.memory.system_jobs.clone().iter().filter(|_| is_open) {
+        // A node that takes no more allocations no longer holds up the next step of an update.
+        for job in self.memory.system_jobs.clone().iter().filter(|_| is_open || was_open) {
             self.memory.mark(job, EvaluationCause::node_update(id));
         }
     }
@@ -107,7 +115,7 @@ impl WorkState {
             node.add_event("Cluster", "Node registered", now_ns);
             node
         });
-        let loses_trust = node.trusted && !trusted;
+        let (loses_trust, former_address) = (node.trusted && !trusted, node.fingerprint.address.clone());
         node.change_status(WorkNodeStatus::Ready, now_ns);
         self.write_node(WorkNode {
             name: bounded_text(name, limits::REPORTED_TEXT_BYTES_MAX),
@@ -117,6 +125,26 @@ impl WorkState {
         });
         if loses_trust {
             self.evict_infeasible(id);
+        }
+        self.follow_address(id, &former_address);
+    }
+
+    /// Replaces the allocations whose ports are bound to an address that their node no longer has. A batch may finish.
+    fn follow_address(&mut self, node: WorkId, former: &str) {
+        let address = self.get::<WorkNode>(&node).map(|node| node.fingerprint.address.clone());
+        let Some(address) = address.filter(|address| address != former) else {
+            return;
+        };
+        let is_stranded = |allocation: &&Arc<Allocation>| {
+            let version = self.version_of(allocation).filter(|_| allocation.is_live());
+            let version = version.filter(|version| matches!(version.job.kind, JobType::Service | JobType::System));
+            let group = version.and_then(|version| version.job.group(&allocation.group));
+            group.is_some_and(|group| binds_address(group, former, &address))
+        };
+        let stranded: Vec<_> = self.allocations_of_node(node).filter(is_stranded).cloned().collect();
+        for allocation in stranded {
+            self.stop_allocation(&allocation, READDRESSED);
+            self.memory.mark(&allocation.job, EvaluationCause::node_update(node));
         }
     }
 
@@ -194,7 +222,9 @@ impl WorkState {
 
     pub(super) fn forget_node_if_idle(&mut self, id: WorkId) {
         if !self.allocations_of_node(id).any(|allocation| allocation.may_run()) {
-            self.remove::<WorkNode>(&id);
+            if let Some(node) = self.remove::<WorkNode>(&id) {
+                self.memory.sums.ports.account_node(&node, false);
+            }
             self.memory.draining.remove(&id);
             self.memory.volume_reports.remove(&id);
             self.adopt_volumes_of_removed_nodes();

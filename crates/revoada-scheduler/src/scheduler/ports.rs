@@ -3,10 +3,12 @@
 //! Ports belong to a machine, which its address stands for. Rejected: ports by node, as in Nomad. The nodes of `revoada up`
 //! share one machine, and would all bind the same port.
 
-use imbl::OrdMap;
+use std::collections::BTreeSet;
+
+use imbl::{OrdMap, OrdSet};
 
 use crate::{
-    AllocatedPort, Allocation, DesiredStatus, PortProtocol, PortRequest, TaskGroup, WorkId, WorkState, limits,
+    AllocatedPort, Allocation, DesiredStatus, PortProtocol, PortRequest, TaskGroup, WorkId, WorkNode, WorkState, limits,
 };
 
 const ALL_ADDRESSES: &str = "0.0.0.0";
@@ -60,16 +62,47 @@ struct PortHolder {
     is_leaving: bool,
 }
 
-/// The holders of ports, by a machine's address and the port's number.
+/// The holders of ports.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(super) struct PortTable(OrdMap<String, OrdMap<u16, Vec<PortHolder>>>);
+pub(super) struct PortTable {
+    /// The allocations, by a machine's address and the port's number.
+    held: OrdMap<String, OrdMap<u16, Vec<PortHolder>>>,
+    /// The ports of the dynamic range on which nodes themselves listen, by a machine's address.
+    of_nodes: OrdSet<(String, u16, WorkId)>,
+}
 
 impl PortTable {
+    /// Adds the ports on which a node listens, or takes them out.
+    pub fn account_node(&mut self, node: &WorkNode, is_added: bool) {
+        let machine = &node.fingerprint;
+        for port in machine
+            .reserved_ports()
+            .filter(|port| limits::DYNAMIC_PORTS.contains(port))
+        {
+            let entry = (machine.address.clone(), port, node.id);
+            if is_added {
+                self.of_nodes.insert(entry);
+            } else {
+                self.of_nodes.remove(&entry);
+            }
+        }
+    }
+
+    /// Returns the ports of the dynamic range that the nodes of a machine have reserved.
+    fn reserved_on(&self, address: &str) -> BTreeSet<u16> {
+        if self.of_nodes.is_empty() {
+            return BTreeSet::new();
+        }
+        let entries = self.of_nodes.range((address.to_owned(), 0, WorkId(0))..);
+        let entries = entries.take_while(|(machine, ..)| machine == address);
+        entries.map(|(_, port, _)| *port).collect()
+    }
+
     pub fn account(&mut self, address: &str, allocation: &Allocation, is_added: bool) {
         if allocation.ports.is_empty() {
             return;
         }
-        let machine = self.0.entry(address.to_owned()).or_default();
+        let machine = self.held.entry(address.to_owned()).or_default();
         for port in &allocation.ports {
             let holders = machine.entry(port.value).or_default();
             if is_added {
@@ -87,13 +120,13 @@ impl PortTable {
             }
         }
         if machine.is_empty() {
-            self.0.remove(address);
+            self.held.remove(address);
         }
     }
 
     /// Returns true if a static port is taken. `counts` gets each holder, and true if it was asked to stop.
     pub fn is_taken(&self, address: &str, port: &PortRequest, counts: &dyn Fn(WorkId, bool) -> bool) -> bool {
-        let holders = self.0.get(address).and_then(|machine| machine.get(&port.value));
+        let holders = self.held.get(address).and_then(|machine| machine.get(&port.value));
         let mut holders = holders.into_iter().flatten();
         holders
             .any(|holder| holder.port.collides_with(&port.on(address)) && counts(holder.allocation, holder.is_leaving))
@@ -101,11 +134,19 @@ impl PortTable {
 
     /// Returns true if the dynamic range has room for all of `ports`.
     pub fn has_dynamic_room(&self, address: &str, ports: &[PortRequest]) -> bool {
-        let fits = |taken: usize| taken + ports.len() <= limits::DYNAMIC_PORTS.len();
+        let fits = |taken: usize| taken + self.reserved_on(address).len() + ports.len() <= limits::DYNAMIC_PORTS.len();
         let fits_machine =
             |machine: &OrdMap<u16, _>| fits(machine.len()) || fits(machine.range(limits::DYNAMIC_PORTS).count());
-        ports.iter().all(|port| port.value != 0) || self.0.get(address).map_or(fits(0), fits_machine)
+        ports.iter().all(|port| port.value != 0) || self.held.get(address).map_or(fits(0), fits_machine)
     }
+}
+
+/// Returns true if a port of a group has to be bound again when its node's address changes from `former` to `address`.
+pub(super) fn binds_address(group: &TaskGroup, former: &str, address: &str) -> bool {
+    let ports = ports_of(group);
+    ports
+        .iter()
+        .any(|port| port.on(former).host_ip != port.on(address).host_ip)
 }
 
 /// Returns the ports of a group and of its tasks, static ones first.
@@ -127,11 +168,13 @@ impl WorkState {
     /// Gives each port its number. The machine has to have room for them.
     pub(super) fn assign_ports(&mut self, address: &str, requests: &[PortRequest]) -> Vec<AllocatedPort> {
         let mut ports: Vec<AllocatedPort> = Vec::with_capacity(requests.len());
+        let mut taken = self.memory.sums.ports.reserved_on(address);
         for request in requests {
             let value = match request.value {
-                0 => self.draw_port(address, &ports),
+                0 => self.draw_port(address, &taken),
                 value => value,
             };
+            taken.insert(value);
             ports.push(AllocatedPort {
                 value,
                 ..request.on(address)
@@ -140,13 +183,12 @@ impl WorkState {
         ports
     }
 
-    fn draw_port(&mut self, address: &str, own: &[AllocatedPort]) -> u16 {
+    fn draw_port(&mut self, address: &str, taken: &BTreeSet<u16>) -> u16 {
         let (first, last) = (*limits::DYNAMIC_PORTS.start(), *limits::DYNAMIC_PORTS.end());
         let start = first + (self.draw().0 % limits::DYNAMIC_PORTS.len() as u128) as u16;
-        let machine = self.memory.sums.ports.0.get(address);
-        let is_free = |value: &u16| {
-            machine.is_none_or(|machine| !machine.contains_key(value)) && own.iter().all(|port| port.value != *value)
-        };
+        let machine = self.memory.sums.ports.held.get(address);
+        let is_free =
+            |value: &u16| machine.is_none_or(|machine| !machine.contains_key(value)) && !taken.contains(value);
         (start..=last).chain(first..start).find(is_free).unwrap_or(start)
     }
 }

@@ -255,13 +255,14 @@ impl JobPass<'_> {
     /// Returns true if an allocation that has ended is replaced now. Creates the evaluation for a later attempt.
     fn is_attempt_due(&mut self, group: &TaskGroup, ended: &Allocation) -> bool {
         let followup = ended.followup_evaluation.map(|id| self.state.get::<JobEvaluation>(&id));
-        let planned_ns = followup.map(|evaluation| evaluation.map_or(0, |evaluation| evaluation.wait_until_ns));
+        let planned_ns =
+            followup.map(|evaluation| evaluation.map_or(0, |evaluation| self.state.wait_ends_ns(evaluation)));
         if planned_ns == Some(0) {
             return true;
         }
         // A service completes only when its node stops it, as `revoada down` does. That is no failure, unless it repeats.
         let was_stopped = self.version.job.kind == JobType::Service && ended.state.status == ClientStatus::Complete;
-        let has_lived = ended.modify_ns.saturating_sub(ended.create_ns) >= STOPPED_AGAIN_NS_MIN;
+        let has_lived = ended.modify_ns.abs_diff(ended.create_ns) >= STOPPED_AGAIN_NS_MIN;
         if was_stopped && !may_end(group) && (ended.previous.is_none() || has_lived) {
             return true;
         }
@@ -282,7 +283,8 @@ impl JobPass<'_> {
         if planned_ns.is_none() && !has_attempt_left(policy, ended) {
             return false;
         }
-        let due_ns = planned_ns.unwrap_or_else(|| ended.modify_ns.saturating_add(delay_ns(policy, ended)));
+        let ended_ns = self.state.plausible_ns(ended.modify_ns);
+        let due_ns = planned_ns.unwrap_or_else(|| ended_ns.saturating_add(delay_ns(policy, ended)));
         if due_ns <= self.state.now_ns() {
             return true;
         }

@@ -9,7 +9,8 @@ const EVENTS_KEPT_MIN: u32 = 5;
 
 /// Returns true if an allocation has an attempt left. Its last change is its failure.
 pub(super) fn has_attempt_left(policy: &ReschedulePolicy, failed: &Allocation) -> bool {
-    let is_recent = |event: &&RescheduleEvent| failed.modify_ns.saturating_sub(event.time_ns) < policy.interval;
+    // An attempt seems to be later than the failure if the clock was ahead then.
+    let is_recent = |event: &&RescheduleEvent| failed.modify_ns.abs_diff(event.time_ns) < policy.interval;
     let attempts = policy.attempts.min(limits::RESCHEDULE_ATTEMPTS_MAX) as usize;
     policy.unlimited || failed.reschedules.iter().filter(is_recent).count() < attempts
 }
@@ -27,7 +28,7 @@ pub(super) fn delay_ns(policy: &ReschedulePolicy, failed: &Allocation) -> u64 {
         return delay_ns.max(policy.delay);
     }
     // One that has run for longer than the longest delay begins the series again.
-    let has_run_long = failed.modify_ns.saturating_sub(failed.create_ns) > policy.max_delay;
+    let has_run_long = failed.modify_ns.abs_diff(failed.create_ns) > policy.max_delay;
     if has_run_long { policy.delay } else { policy.max_delay }
 }
 

@@ -67,14 +67,18 @@ impl JobPass<'_> {
         }
     }
 
-    /// A failed allocation of a system job has no `reschedule`: it runs again when a user asks for an evaluation.
+    /// A failed allocation of a system job has no `reschedule`: it runs again when a user asks for an evaluation, and, as in
+    /// Nomad, when its node changes. A node changes when it restarts or reconnects, and when one of its drivers recovers.
     fn retries(&self, group: &TaskGroup, ended: &Allocation) -> bool {
         let is_asked = self
             .due
             .iter()
             .any(|evaluation| evaluation.indexes.create > ended.indexes.modify);
         let should_run = self.version.job.kind == JobType::System && !may_end(group);
-        (should_run && is_asked) || (ended.state.status == ClientStatus::Failed && ended.followup_evaluation.is_some())
+        let node = self.state.get::<WorkNode>(&ended.node);
+        let has_node_changed = node.is_some_and(|node| node.indexes.modify > ended.indexes.modify);
+        (should_run && (is_asked || has_node_changed))
+            || (ended.state.status == ClientStatus::Failed && ended.followup_evaluation.is_some())
     }
 
     fn explain_no_node(&mut self, pass: &mut GroupPass<'_>) {
@@ -102,7 +106,7 @@ impl JobPass<'_> {
             .main
             .as_ref()
             .filter(|main| main.job_version == self.version.version)?;
-        let ends_ns = main.create_ns.saturating_add(stagger_ns);
+        let ends_ns = self.state.plausible_ns(main.create_ns).saturating_add(stagger_ns);
         let is_step = main.previous.is_some() && main.indexes.create > self.version.indexes.create;
         (is_step && ends_ns > self.state.now_ns()).then_some(ends_ns)
     }

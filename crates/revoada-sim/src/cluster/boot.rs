@@ -32,6 +32,7 @@ use crate::entropy::SeededRng;
 use crate::executor::SimInstant;
 use crate::fencing::{self};
 use crate::gossip::{GossipIdentity, GossipNetwork, SimGossip};
+use crate::jobs::JobsNode;
 use crate::joining::{self};
 use crate::plan::DeclarationRefusal;
 use crate::runtime::SimNodeRuntime;
@@ -206,6 +207,17 @@ impl SimCluster {
         }
         if let (Some(fences), Some(fencing)) = (self.fences.get(), &fencing) {
             fencing::start(fences, self, place, fencing.clone(), keyspace.clone());
+        }
+        if let Some(jobs) = self.jobs.get() {
+            let node = JobsNode {
+                cluster: self.clone(),
+                jobs: jobs.clone(),
+                place,
+                consensus: member.consensus().clone(),
+                keyspace: keyspace.clone(),
+                clock_ms,
+            };
+            node.start(cluster_file.declaration());
         }
         SimNodeRuntime::detach(follow_address(self.net.clone(), place, member.clone()));
         let (cluster, evicted) = (self.clone(), member.transport().evicted());

@@ -1,4 +1,5 @@
-//! The oracles: one property per file. Those of Raft are checked while the cluster runs, those of clients at the end.
+//! The oracles: one property per file, except for [`jobs`]. Those of Raft are checked while the cluster runs, those of
+//! clients at the end.
 //!
 //! The simulation also checks that fenced work never runs on two machines at once, and runs again when the faults stop
 //! (`crate::fencing`); that in the end every node runs with the acknowledged declaration; and that at most two nodes
@@ -11,6 +12,7 @@ pub mod durable;
 pub mod election_safety;
 pub mod exactly_once;
 pub mod exclusive;
+pub mod jobs;
 pub mod joined;
 pub mod leader_completeness;
 pub mod levels;
@@ -29,7 +31,7 @@ pub mod watches;
 
 /// The names of all oracles in reports. `state-machine-safety` is checked where the committed history is gathered
 /// (`crate::ledger`).
-pub const NAMES: [&str; 24] = [
+pub const NAMES: [&str; 27] = [
     "caught-up",
     "damping",
     "declared",
@@ -37,6 +39,9 @@ pub const NAMES: [&str; 24] = [
     "election-safety",
     "exactly-once",
     "exclusive",
+    "jobs-data",
+    "jobs-declared",
+    "jobs-once",
     "joined",
     "leader-completeness",
     "levels",

@@ -1,8 +1,10 @@
 //! A cluster for tests: the scheduler, a clock, the stored records, and agents that follow their assignments.
 
+mod clocks;
 mod data;
 mod exclusive;
 mod host_paths;
+mod node_changes;
 mod operators;
 mod pinned;
 mod pods;

@@ -256,6 +256,11 @@ fn a_replacement_beside_canaries_is_updated_in_place_at_once() {
 }
 
 #[test]
+fn a_system_job_misses_no_step_of_its_update() {
+    check_convergence(history(8_699_604_095_275_000_974));
+}
+
+#[test]
 #[ignore = "long: cargo xtask test --long"]
 fn a_thousand_histories_are_safe_and_converge() {
     for seed in 0..1_000 {

@@ -16,7 +16,8 @@ use revoada_net::socket_table::port_owner;
 use crate::failure::CliError;
 
 const FIRST: u16 = 7_100;
-const LAST: u16 = 31_999;
+/// Below the dynamic ports of jobs, which may be given out before a node has started and reserved its own.
+const LAST: u16 = 19_999;
 
 /// Chooses `count` free ports of the loopback address, other than those of `taken`, whose nodes may not run now.
 pub fn choose(root: &Path, count: usize, taken: &[SocketAddr]) -> Result<Vec<SocketAddr>, CliError> {

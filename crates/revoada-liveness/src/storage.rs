@@ -12,11 +12,9 @@ use revoada_core::keyspace::{
 };
 use revoada_core::limits::TXN_OPS_MAX;
 use revoada_core::timestamp::milliseconds;
-use revoada_scheduler::{StoredWorkRecord, WORK_COUNTERS_KEY, WorkState};
+use revoada_scheduler::{StoredWorkRecord, VolumeCommand, WORK_COUNTERS_KEY, WorkCommand, WorkState};
 use revoada_store::{Consistency, Keyspace, KeyspaceError, StoreError};
 use serde::{Deserialize, Serialize};
-
-use crate::message::encode;
 
 /// More indexes than a revision uses on average: a commit has one for each of its commands.
 const INDEXES_PER_REVISION: u64 = 1_000;
@@ -39,7 +37,16 @@ pub struct TakenWorkStorage {
     pub view: KeyspaceView,
 }
 
-/// One leader's access to the records.
+/// The scheduler's state at the start of a term.
+pub struct LoadedWork {
+    /// The state.
+    pub state: WorkState,
+    /// The records that the takeover has changed. The leader commits them before it uses the state.
+    pub changes: Vec<StoredWorkRecord>,
+}
+
+/// One leader's access to the records. Cloning it is cheap.
+#[derive(Clone)]
 pub struct WorkStorage {
     keyspace: Arc<dyn Keyspace>,
     record: JobsLeaderRecord,
@@ -89,7 +96,8 @@ impl WorkStorage {
         if allows_leases == Some(created) {
             record.leased_for = created;
         }
-        let mut then = vec![TxnOp::put(space::JOBS_LEADER, encode(&record))];
+        let encoded = serde_json::to_vec(&record).unwrap_or_else(|_| unreachable!("the record has only numbers"));
+        let mut then = vec![TxnOp::put(space::JOBS_LEADER, Bytes::from(encoded))];
         if created == 0 {
             then.push(TxnOp::put(counters_key(), "{}"));
         }
@@ -147,6 +155,21 @@ impl WorkStorage {
         Ok(state)
     }
 
+    /// Reads the records, and prepares them for this leader. It takes a while for many.
+    pub fn take_over(&self, view: &KeyspaceView, seed: [u8; 32], now_ns: u64) -> Result<LoadedWork, StoreError> {
+        let mut state = Self::load(view, seed)?;
+        state.take_over(now_ns);
+        if self.restored(view).is_some() && state.records_volumes() {
+            drop(state.execute(WorkCommand::Volume(VolumeCommand::CancelDeletions), now_ns));
+        }
+        // The counters are always among the changes, and need no commit by themselves.
+        let changes = Some(state.take_changes()).filter(|changes| changes.len() > 1);
+        Ok(LoadedWork {
+            state,
+            changes: changes.unwrap_or_default(),
+        })
+    }
+
     /// Returns the longest lease that any leader may have granted.
     pub const fn hold(&self) -> Duration {
         Duration::from_millis(self.record.hold_ms)
@@ -158,10 +181,23 @@ impl WorkStorage {
     }
 
     /// Returns true if neither another leader nor a restore has taken the records in a view.
-    pub fn is_own(&self, view: &KeyspaceView) -> bool {
+    fn is_own(&self, view: &KeyspaceView) -> bool {
         view.get(space::JOBS_LEADER)
             .is_some_and(|record| record.mod_revision == self.epoch)
             && created_in(view) == self.created
+    }
+
+    /// Returns true until this node has applied a takeover by another leader, or a restore.
+    pub fn is_current(&self) -> bool {
+        let mut is_own = false;
+        self.keyspace.look(&mut |view| is_own = self.is_own(view));
+        is_own
+    }
+
+    /// Returns true if a majority confirms that the records were still this leader's at the time of the call.
+    pub async fn confirm(&self) -> bool {
+        let view = self.keyspace.view(Consistency::Linearizable).await;
+        view.is_ok_and(|view| self.is_own(&view))
     }
 
     /// Commits changes. Returns false if the records are no longer this leader's.

@@ -4,16 +4,50 @@
 //! never taken back, because the task has its signal. Rejected: to resume after a late renewal, which leaves a task
 //! that is half stopped.
 
-use super::protocol::{LeaseDeadlines, SupervisorTerms, TaskEndCause};
+use serde::{Deserialize, Serialize};
+
+use crate::lease::LeaseDeadlines;
 
 /// The most time that the stop of an abandoned task takes from the time in which its node may return.
 const ABANDONED_STOP_MS_MAX: u64 = 10_000;
 /// Time that SIGKILL gets before an abandoned task has to be dead.
 const ABANDONED_KILL_MS: u64 = 500;
 
+/// The reason why a task has ended. A later one replaces an earlier one.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum TaskEndCause {
+    /// Its supervisor did not stop it.
+    #[default]
+    Itself,
+    /// It could not start.
+    StartFailure,
+    /// The agent ordered it.
+    Ordered,
+    /// Its machine stopped.
+    Halted,
+    /// Its lease was not renewed in time.
+    Lease,
+    /// No agent showed life.
+    Abandoned,
+}
+
+/// The part of an agent's sign of life that decides when a task stops. Times are on `CLOCK_BOOTTIME`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct StopTerms {
+    /// The task is dead by then, unless new terms arrive.
+    pub abandon_at_ms: u64,
+    /// Its lease, if it is exclusive and the agent has one.
+    pub lease: Option<LeaseDeadlines>,
+    /// Time between its stop signal and SIGKILL.
+    pub kill_timeout_ms: u64,
+    /// It should stop.
+    pub should_stop: bool,
+}
+
 /// The next thing to do to a task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum StopAction {
+pub enum StopAction {
     /// Nothing before this time.
     WaitUntil(u64),
     /// Send its stop signal, and check again.
@@ -24,7 +58,7 @@ pub(super) enum StopAction {
 
 /// The deadlines of a task.
 #[derive(Debug, Default)]
-pub(super) struct StopSchedule {
+pub struct StopSchedule {
     abandon_at_ms: u64,
     kill_timeout_ms: u64,
     /// The newest lease.
@@ -38,7 +72,7 @@ pub(super) struct StopSchedule {
 
 impl StopSchedule {
     /// Takes new terms. A lease that has run out stays so.
-    pub fn accept(&mut self, terms: &SupervisorTerms, now_ms: u64) {
+    pub fn accept(&mut self, terms: &StopTerms, now_ms: u64) {
         self.abandon_at_ms = terms.abandon_at_ms;
         self.kill_timeout_ms = terms.kill_timeout_ms;
         if self.lease.is_none_or(|lease| now_ms < lease.kill_at_ms) {
@@ -91,8 +125,8 @@ impl StopSchedule {
 mod tests {
     use super::*;
 
-    fn terms(kill_timeout_ms: u64, lease_sent_ms: Option<u64>) -> SupervisorTerms {
-        SupervisorTerms {
+    fn terms(kill_timeout_ms: u64, lease_sent_ms: Option<u64>) -> StopTerms {
+        StopTerms {
             abandon_at_ms: 30_000,
             kill_timeout_ms,
             lease: lease_sent_ms.map(|sent| LeaseDeadlines {
@@ -100,12 +134,12 @@ mod tests {
                 kill_at_ms: sent + 14_000,
                 starve_at_ms: sent + 15_000,
             }),
-            ..SupervisorTerms::default()
+            should_stop: false,
         }
     }
 
     /// Returns the times of the stop signal and of SIGKILL, and the cause.
-    fn course(terms: &SupervisorTerms) -> (Option<u64>, u64, TaskEndCause) {
+    fn course(terms: &StopTerms) -> (Option<u64>, u64, TaskEndCause) {
         let (mut schedule, mut now, mut signalled) = (StopSchedule::default(), 0, None);
         schedule.accept(terms, now);
         loop {
