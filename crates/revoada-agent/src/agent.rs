@@ -109,6 +109,7 @@ impl NodeAgent {
         let shared = Arc::new(AgentShared {
             containers,
             volumes,
+            pauses: Default::default(),
             hooks: HookList(own_hooks.into_iter().chain(hooks).collect()),
             settings,
             assignment,
@@ -139,6 +140,11 @@ impl NodeAgent {
         agent.spawn(Box::pin(async move {
             let follow = fingerprint::follow_address(&shared.settings, &shared.fingerprint);
             shared.detached.run_until_cancelled(follow).await;
+        }));
+        let shared = Arc::clone(&agent.shared);
+        agent.spawn(Box::pin(async move {
+            let resume = crate::backup::pause::end_abandoned(&shared);
+            shared.detached.run_until_cancelled(resume).await;
         }));
         for (id, stored) in stored {
             match stored.and_then(|stored| AllocationRunner::new(&agent.shared, stored)) {

@@ -7,6 +7,7 @@
 //! The startup probe of a Pod runs until its first success. The other checks of its container begin then.
 
 mod grpc;
+mod pause_gate;
 mod probe;
 mod services;
 #[cfg(test)]
@@ -23,6 +24,7 @@ use revoada_scheduler::{META_ORDERED_INIT, STARTUP_CHECK, ServiceCheck, ServiceI
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+pub(crate) use self::pause_gate::PauseGate;
 use self::probe::{CheckProbe, ProbeOutcome};
 use self::services::OfferedCheck;
 use crate::clock::since_epoch;
@@ -113,11 +115,17 @@ impl ActiveCheck {
         }
     }
 
-    fn run_after(&self, pause: Duration, position: usize) -> BoxFuture<'static, (usize, ProbeOutcome)> {
-        let probe = self.offered.probe.clone();
+    fn run_after(
+        &self,
+        pause: Duration,
+        position: usize,
+        gate: &PauseGate,
+    ) -> BoxFuture<'static, (usize, ProbeOutcome)> {
+        let (probe, gate) = (self.offered.probe.clone(), gate.clone());
         Box::pin(async move {
             tokio::time::sleep(pause).await;
-            (position, probe.run().await)
+            let is_good = |outcome: &ProbeOutcome| outcome.status == CheckStatus::Success;
+            (position, gate.between_pauses(|| probe.run(), is_good).await)
         })
     }
 
@@ -263,17 +271,22 @@ impl CheckBoard {
     }
 
     /// Takes the outcome of a run, and returns the runs that follow from it.
-    fn record(&mut self, position: usize, outcome: ProbeOutcome) -> Vec<BoxFuture<'static, (usize, ProbeOutcome)>> {
+    fn record(
+        &mut self,
+        position: usize,
+        outcome: ProbeOutcome,
+        gate: &PauseGate,
+    ) -> Vec<BoxFuture<'static, (usize, ProbeOutcome)>> {
         let check = &mut self.checks[position];
         let (pause, service) = (check.record(outcome), check.service);
         if !check.is_startup || check.is_starting() {
-            return vec![check.run_after(pause, position)];
+            return vec![check.run_after(pause, position, gate)];
         }
         let mut runs = Vec::new();
         for (position, other) in self.checks.iter_mut().enumerate() {
             if other.service == service && !other.is_startup {
                 other.started = Instant::now();
-                runs.push(other.run_after(Duration::ZERO, position));
+                runs.push(other.run_after(Duration::ZERO, position, gate));
             }
         }
         runs
@@ -320,6 +333,7 @@ pub(crate) async fn keep(
     health: watch::Sender<ServiceHealth>,
     restart: RestartRequester,
     has_passed: EarlierVerdicts<'_>,
+    gate: PauseGate,
 ) {
     let mut board = CheckBoard::default();
     loop {
@@ -331,14 +345,14 @@ pub(crate) async fn keep(
             .iter()
             .enumerate()
             .filter(|(_, check)| board.is_due(check))
-            .map(|(position, check)| check.run_after(Duration::ZERO, position));
+            .map(|(position, check)| check.run_after(Duration::ZERO, position, &gate));
         let mut runs: FuturesUnordered<_> = first_runs.collect();
         loop {
             board.publish(&health);
             tokio::select! {
                 Ok(()) = running.changed() => break,
                 Some((position, outcome)) = runs.next() => {
-                    runs.extend(board.record(position, outcome));
+                    runs.extend(board.record(position, outcome, &gate));
                     board.enforce(position, &restart);
                 }
                 else => std::future::pending().await,

@@ -10,7 +10,7 @@ use revoada_core::error::ErrorChain;
 
 use crate::hooks::{network, volumes};
 use crate::supervisor::{self, guard, halt};
-use crate::{cgroups, confinement, containers, folders};
+use crate::{backup, cgroups, confinement, containers, folders};
 
 /// Runs the hidden command `revoada task`: a supervisor or another process of the agent. Call it before any thread is
 /// started, and before any file is opened: it closes all descriptors but the standard three.
@@ -27,6 +27,15 @@ pub fn helper_main(arguments: &[OsString]) -> ExitCode {
         (Some("supervise"), [folder]) => supervisor::supervise_main(folder.as_ref()),
         (Some("guard"), [device]) => guard::guard_main(device.as_ref()),
         (Some("volume"), [mode, folder]) => crate::volume_program::main(mode, folder.as_ref()),
+        (Some("survey"), [mode, folder, since_ns]) => {
+            crate::volume_program::survey_main(mode, folder.as_ref(), since_ns)
+        }
+        (Some("mounted"), [access, volume, place, command @ ..]) => {
+            backup::mount::main(access, volume.as_ref(), place.as_ref(), command)
+        }
+        (Some("pause"), [folder, limit_ms, containers @ ..]) => {
+            backup::pause::main(folder.as_ref(), limit_ms, containers)
+        }
         (Some("probe"), [folder]) => confinement::probe_main(folder.as_ref()).map_err(io::Error::other),
         _ => {
             eprintln!("only nodes run `revoada task`; to run a job, use `revoada apply -f FILE`");

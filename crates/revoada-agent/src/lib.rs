@@ -9,6 +9,7 @@
 mod agent;
 mod allocation;
 mod artifacts;
+mod backup;
 mod cgroups;
 mod checks;
 mod cleanup;
@@ -49,6 +50,9 @@ mod tunnel;
 mod volume_program;
 
 pub use agent::{NodeAgent, TaskLease};
+pub use backup::messages::{
+    CopyMethod, NodeBackupEvent, NodeBackupOrder, OrderedVolume, SavedVolume, VolumeRestoreOrder,
+};
 pub use duplex::body_of;
 pub use helpers::{delete_volumes, helper_main, kill_tasks};
 pub use hooks::{AllocationHook, HookError, HookedAllocation};

@@ -11,6 +11,9 @@ use std::path::Path;
 
 use revoada_volumes::{ArchiveFailure, FileChanges};
 
+use crate::containers::engine::EngineClient;
+use crate::driver::CommandLine;
+
 /// Writes the frames of the volume's archive.
 pub(crate) const SEND: &str = "send";
 /// Does the same, also if files change.
@@ -19,6 +22,49 @@ pub(crate) const SEND_CHANGING: &str = "send-changing";
 pub(crate) const RECEIVE: &str = "receive";
 /// Does the same from a bare archive.
 pub(crate) const IMPORT: &str = "import";
+
+/// For `revoada task survey MODE FOLDER SINCE_NS`: counts the changed files, and writes the result in JSON.
+pub(crate) const COUNT_CHANGED: &str = "count-changed";
+/// Renews their change times, and writes the same.
+pub(crate) const MARK_CHANGED: &str = "mark-changed";
+/// Deletes device files, syncs the rest, and writes the same.
+pub(crate) const FINISH_RESTORE: &str = "finish-restore";
+/// Syncs the volume's file system, and writes the same.
+pub(crate) const SYNC: &str = "sync";
+
+/// The node cannot reach the files of its engine's volumes.
+#[derive(Debug, thiserror::Error)]
+#[error("only root can access Docker's volumes, and this node runs as another user; run it as root, or use podman")]
+pub(crate) struct VolumesInaccessible;
+
+/// Returns the command that starts this program with root's access to the engine's volumes.
+pub(crate) fn launcher(program: &Path, engine: &EngineClient) -> Result<CommandLine, VolumesInaccessible> {
+    if rustix::process::geteuid().is_root() {
+        Ok(CommandLine {
+            program: program.to_owned(),
+            ..engine.command(&[])
+        })
+    } else if engine.is_podman {
+        Ok(engine.command(&["unshare", &program.to_string_lossy()]))
+    } else {
+        Err(VolumesInaccessible)
+    }
+}
+
+pub(crate) fn survey_main(mode: &OsString, folder: &Path, since_ns: &OsString) -> io::Result<()> {
+    let since_ns = since_ns.to_string_lossy().parse().map_err(io::Error::other)?;
+    let result = match mode.to_str() {
+        Some(COUNT_CHANGED) => revoada_volumes::count_changed(folder, since_ns),
+        Some(MARK_CHANGED) => revoada_volumes::mark_changed(folder, since_ns),
+        Some(FINISH_RESTORE) => revoada_volumes::finish_restore(folder),
+        Some(SYNC) => {
+            rustix::fs::syncfs(File::open(folder)?)?;
+            Ok(Default::default())
+        }
+        _ => return Err(io::ErrorKind::InvalidInput.into()),
+    };
+    Ok(serde_json::to_writer(io::stdout(), &result.map_err(io::Error::other)?)?)
+}
 
 pub(crate) fn main(mode: &OsString, folder: &Path) -> io::Result<()> {
     // The standard library's streams would look for line breaks.

@@ -96,8 +96,8 @@ struct ContentPage<T> {
 
 /// The bytes of a file, while they arrive. The caller verifies them against the address.
 pub struct FileDownload {
-    client: Client,
-    body: Incoming,
+    pub(super) client: Client,
+    pub(super) body: Incoming,
 }
 
 impl FileDownload {

@@ -13,6 +13,7 @@
 
 mod applied;
 pub mod audit;
+mod backups;
 mod calls;
 pub mod certs;
 mod changed_by;

@@ -11,6 +11,7 @@ mod collector;
 mod files;
 mod holders;
 mod images;
+mod inventory;
 mod keys;
 mod last_copies;
 mod limits;
@@ -49,6 +50,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
 pub use self::reader::answer_record_read;
+pub use inventory::{ContentItem, ContentItemKind};
 pub use last_copies::LastCopiesCount;
 
 use self::limits::{COLLECTION_PAUSE_MAX, COLLECTION_PAUSE_MIN, FILE_UPLOADS_MAX, RETENTION_PARTS};

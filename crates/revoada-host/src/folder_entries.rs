@@ -1,5 +1,7 @@
 //! The entries that optional subsystems have in a node's folder. A build without a subsystem still recognizes them.
 
+/// The folder of restic's cache, and of a backup's temporary files.
+pub(crate) const RESTIC_FOLDER: &str = "restic";
 /// The folder of the blobs.
 pub(crate) const CONTENT_FOLDER: &str = "content";
 /// The file that exists while the node is fenced.

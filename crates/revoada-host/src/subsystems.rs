@@ -40,6 +40,8 @@ pub(crate) async fn start(
     #[cfg(feature = "jobs")]
     #[cfg_attr(not(feature = "content"), expect(unused_variables, reason = "only content uses it"))]
     let jobs = list.add_if(crate::jobs::NodeJobs::start(node, host).await?);
+    #[cfg(feature = "backup")]
+    list.add(backups(node, host, content.as_deref(), jobs.as_deref()));
     #[cfg(all(feature = "content", feature = "jobs"))]
     if let Some((content, jobs)) = content.zip(jobs) {
         content.serve_work(&node.rpc, jobs.service());
@@ -50,6 +52,25 @@ pub(crate) async fn start(
         list.add(crate::kubernetes::start(node, host, fencing.0.clone())?);
     }
     Ok(list)
+}
+
+/// Makes the subsystem of backups in a restic repository.
+#[cfg(feature = "backup")]
+fn backups(
+    node: &SubsystemContext<'_>,
+    host: &HostContext<'_>,
+    content: Option<&crate::content::NodeContent>,
+    jobs: Option<&crate::jobs::NodeJobs>,
+) -> revoada_backup::BackupService {
+    let folder = node.folder.join(crate::folder_entries::RESTIC_FOLDER);
+    let parts = revoada_backup::BackupParts {
+        folder: std::path::absolute(&folder).unwrap_or(folder),
+        roster: host.roster.clone(),
+        resources: host.resources.clone(),
+        content: content.map(|content| content.service().clone()),
+        jobs: jobs.map(|jobs| jobs.service().clone()),
+    };
+    revoada_backup::BackupService::new(node, parts)
 }
 
 /// Serves this node's audit logs to all nodes.

@@ -25,10 +25,13 @@ mod successor;
 pub use forwarding::NOMAD_PATH;
 pub use image_digests::PushedTags;
 pub use images::images_of_jobs;
-pub use leader::{LeaderSettings, StaleReads};
+pub use leader::{JobsLeader, LeaderSettings, StaleReads, announce_restored_volumes};
 pub use message::nomad_refusal;
-pub use revoada_agent::{AgentSettings, AllocationHook, LoopbackRegistry, NodeAddress};
-pub use revoada_nomad::JobsMember;
+pub use revoada_agent::{
+    AgentSettings, AllocationHook, CopyMethod, LoopbackRegistry, NodeAddress, NodeBackupEvent, NodeBackupOrder,
+    OrderedVolume, SavedVolume, VolumeRestoreOrder,
+};
+pub use revoada_nomad::{JobsMember, WorkFailure};
 pub use revoada_scheduler::{HostVolume, WorkId};
 pub use roster::WorkRoster;
 pub use service::{JobsService, JobsSettings};

@@ -133,6 +133,12 @@ impl JobsService {
             .load(std::sync::atomic::Ordering::Relaxed)
     }
 
+    /// Returns the present term, if this node leads the jobs.
+    pub fn leading(&self) -> Option<leader::JobsLeader> {
+        let term = self.0.term.borrow().clone();
+        term.filter(|term| term.is_current()).map(leader::JobsLeader)
+    }
+
     pub(crate) fn links(&self) -> &NodeRpc {
         &self.0.link.links
     }

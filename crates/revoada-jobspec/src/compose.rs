@@ -6,6 +6,7 @@
 //! the job, and secrets in variables beside it. Every key is translated, or named in a warning or an error. Rejected: one
 //! group for the whole project, which could neither scale nor update a single service.
 
+mod backup;
 mod command;
 mod container;
 mod copies;

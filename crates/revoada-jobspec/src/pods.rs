@@ -4,6 +4,7 @@
 //! field is translated, or gets a warning if the Pod works without it, or is refused by name. Rejected: ignoring unknown fields,
 //! which would run a Pod with less isolation or less data than its author asked for.
 
+mod backup;
 mod batch;
 mod container;
 mod environment;
@@ -215,6 +216,7 @@ impl PodReader<'_> {
         };
         let tasks = self.tasks(restart);
         let mut meta = json!({META_RESTART: restart, META_ORDERED_INIT: "true", environment::DOLLAR_KEY: "$"});
+        self.add_backup_options(&mut meta);
         let [own, of_resource] =
             [self.metadata, &self.resource["metadata"]].map(|metadata| &metadata["annotations"][FENCE_ANNOTATION]);
         if own == "true" {

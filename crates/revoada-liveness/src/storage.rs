@@ -155,12 +155,22 @@ impl WorkStorage {
         Ok(state)
     }
 
-    /// Reads the records, and prepares them for this leader. It takes a while for many.
-    pub fn take_over(&self, view: &KeyspaceView, seed: [u8; 32], now_ns: u64) -> Result<LoadedWork, StoreError> {
+    /// Reads the records, and prepares them for this leader. It takes a while for many. If they were just restored, the
+    /// commands `after_restore` run before anything is scheduled.
+    pub fn take_over(
+        &self,
+        view: &KeyspaceView,
+        seed: [u8; 32],
+        now_ns: u64,
+        after_restore: Vec<VolumeCommand>,
+    ) -> Result<LoadedWork, StoreError> {
         let mut state = Self::load(view, seed)?;
         state.take_over(now_ns);
-        if self.restored(view).is_some() && state.records_volumes() {
-            drop(state.execute(WorkCommand::Volume(VolumeCommand::CancelDeletions), now_ns));
+        if self.restored(view).is_some() {
+            // A state without records of volumes refuses all but `Enable`.
+            for command in after_restore.into_iter().chain([VolumeCommand::CancelDeletions]) {
+                drop(state.execute(WorkCommand::Volume(command), now_ns));
+            }
         }
         // The counters are always among the changes, and need no commit by themselves.
         let changes = Some(state.take_changes()).filter(|changes| changes.len() > 1);

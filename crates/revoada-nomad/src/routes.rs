@@ -77,6 +77,11 @@ impl NomadApi {
         }))
     }
 
+    /// Gives the target of a restore its order, and returns when the restore has ended or this node no longer leads.
+    pub async fn fill_restored_volume(&self, transfer: revoada_scheduler::WorkId, order: Vec<u8>) {
+        self.0.transfers.upload(transfer, order.into()).await;
+    }
+
     /// Returns true for a read that any state may answer, because it has `?stale`.
     pub fn is_stale_read(method: &Method, uri: &Uri) -> bool {
         let is_stale = |query| NomadQuery::parse(query).is_stale().unwrap_or(false);

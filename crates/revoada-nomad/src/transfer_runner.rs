@@ -216,7 +216,12 @@ impl TransferRunner {
                 let mut uploads = self.uploads.subscribe();
                 let arrival = async { drop(uploads.wait_for(|uploads| uploads.contains_key(&id)).await) };
                 drop(tokio::time::timeout(UPLOAD_WAIT_MAX, arrival).await);
-                (self.take_upload(id).ok_or(TransferError::NoUpload)?, "import")
+                let purpose = if transfer.restored.is_some() {
+                    "restore"
+                } else {
+                    "import"
+                };
+                (self.take_upload(id).ok_or(TransferError::NoUpload)?, purpose)
             }
         };
         let (sent_bytes, (broken, mut has_broken)) = (Arc::new(AtomicU64::new(0)), oneshot::channel());

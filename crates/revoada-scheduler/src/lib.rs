@@ -10,6 +10,7 @@
 #![warn(clippy::unwrap_used)]
 
 mod agent;
+mod backup;
 mod command;
 mod id;
 pub mod limits;
@@ -23,6 +24,7 @@ mod transfer;
 mod volume;
 
 pub use agent::*;
+pub use backup::*;
 pub use command::*;
 pub use id::*;
 pub use pods::*;

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{NamespacedName, RecordIndexes, VolumeKey, WorkId};
+use super::{NamespacedName, RecordIndexes, VolumeKey, VolumeOwner, WorkId};
 
 /// A move of a volume, or an import of an archive. Both fill a new volume of the engine, which then replaces the original.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -16,6 +16,9 @@ pub struct VolumeTransfer {
     pub volume: NamespacedName,
     /// The data comes from a user's archive, and not from the original.
     pub is_import: bool,
+    /// The import is a restore from a backup, in which the volume has this owner.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restored: Option<VolumeOwner>,
     /// The volume as it was; none for an import that creates it.
     pub original: Option<EngineCopy>,
     /// The new volume. Each attempt has another name; it is empty before the first.
@@ -99,7 +102,7 @@ impl VolumeTransfer {
     }
 }
 
-/// A change of a transfer. Users give the first three, and the leader the others.
+/// A change of a transfer. Users give the first four, and the leader the others.
 #[derive(Debug, Clone)]
 pub enum TransferCommand {
     /// Begins to move a volume.
@@ -119,6 +122,17 @@ pub enum TransferCommand {
         may_replace: bool,
         /// The user.
         author: String,
+    },
+    /// Begins a restore from a backup. The volume's present node need not be up.
+    Restore {
+        /// The volume, which need not exist.
+        volume: VolumeKey,
+        /// The node that gets the restored files.
+        to: WorkId,
+        /// Its owner in the backup.
+        owner: VolumeOwner,
+        /// The data of a volume that exists may be replaced.
+        may_replace: bool,
     },
     /// Ends a transfer and keeps the original. One that has ended stays as it is.
     Fail {

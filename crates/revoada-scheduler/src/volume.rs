@@ -64,6 +64,12 @@ pub struct VolumeRecord {
     pub image: Option<ImageVolumeOwner>,
     /// Time at which it was first recorded.
     pub create_ns: u64,
+    /// Time of its last backup.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backup_ns: Option<u64>,
+    /// It was made from a claim in a restored snapshot, so it stays even if its node does not have the volume.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_from_snapshot: bool,
 }
 
 impl VolumeRecord {
@@ -256,6 +262,15 @@ pub enum VolumeCommand {
     CancelDeletions,
     /// Makes a volume of a node's engine the data of a name.
     Adopt(VolumeAdoption),
+    /// Records that a backup holds volumes.
+    BackedUp {
+        /// The volumes.
+        volumes: Vec<VolumeKey>,
+        /// The time of the backup.
+        time_ns: u64,
+    },
+    /// Points the records of a snapshot that was just restored at the volumes that were restored with it.
+    Restored(Vec<crate::RestoredVolume>),
 }
 
 /// An administrator's choice of the data of a volume.
@@ -314,4 +329,6 @@ pub struct VolumeSummary {
     pub image_folder: Option<String>,
     /// Time at which it was first recorded, in RFC 3339.
     pub recorded: String,
+    /// Time of its last backup, in RFC 3339.
+    pub last_backup: Option<String>,
 }

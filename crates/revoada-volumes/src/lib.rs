@@ -13,6 +13,7 @@ mod error;
 mod frames;
 mod pack;
 mod reader;
+mod survey;
 #[cfg(test)]
 mod tests;
 mod transfer;
@@ -23,4 +24,5 @@ pub use entry::ArchiveSummary;
 pub use error::{ArchiveError, ArchiveFailure};
 pub use frames::FrameReader;
 pub use pack::FileChanges;
+pub use survey::{count_changed, finish_restore, mark_changed};
 pub use transfer::{import, receive, send};

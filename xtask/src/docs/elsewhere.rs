@@ -15,7 +15,7 @@ use crate::source::{self, SourceFile};
 use crate::{cargo, released, test};
 
 /// The programs that a block may need: those that a machine for tests has. Any other need would never be met.
-const PROGRAMS: [&str; 9] = [
+const PROGRAMS: [&str; 10] = [
     "curl",
     "etcd",
     "etcdctl",
@@ -24,6 +24,7 @@ const PROGRAMS: [&str; 9] = [
     "kubectl",
     "nomad",
     "openssl",
+    "restic",
     released::OLD_PROGRAM,
 ];
 

@@ -54,7 +54,7 @@ fn control(content: &PackageContent<'_>) -> String {
     let description = scripts::DESCRIPTION.trim().replace('\n', "\n ");
     format!(
         "Package: {NAME}\nVersion: {VERSION}\nArchitecture: {architecture}\nMaintainer: The revoada authors\n\
-         Installed-Size: {kib}\nDepends: passwd\nSection: admin\nPriority: optional\n\
+         Installed-Size: {kib}\nDepends: passwd\nRecommends: restic\nSection: admin\nPriority: optional\n\
          Description: {SUMMARY}\n {description}\n"
     )
 }

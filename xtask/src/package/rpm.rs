@@ -119,6 +119,10 @@ fn fields(content: &PackageContent<'_>) -> BTreeMap<u32, V> {
         (1124, V::text("cpio")),
         (1125, V::text("gzip")),
         (1126, V::text("6")),
+        // The recommended packages, with their versions and the ways to compare those.
+        (5046, V::Texts(vec!["restic".to_owned()])),
+        (5047, V::Texts(vec![String::new()])),
+        (5048, V::integer(0)),
     ])
 }
 

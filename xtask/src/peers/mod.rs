@@ -102,11 +102,12 @@ const KUBERNETES_CLIENTS: &str = "kubernetes-clients";
 /// The name by which etcd's load generator is requested. Only benchmarks need it.
 pub const ETCD_BENCHMARK: &str = "etcd-benchmark";
 /// The peers that only long tests need.
-const FOR_LONG_TESTS: [&str; 4] = [
+const FOR_LONG_TESTS: [&str; 5] = [
     KUBERNETES_SUITE_NAME,
     KUBERNETES_CLIENTS,
     "containerd",
     "etcd-client-rs",
+    "restic",
 ];
 
 /// etcd's end-to-end tests, as a program.
@@ -260,6 +261,13 @@ const PEERS: &[PeerRecipe] = &[
         puts: &["nomad"],
         made: PeerBuild::Conda(&["nomad=1.6.3"]),
     },
+    // A current restic beside the distribution's, and an S3 server for it.
+    PeerRecipe {
+        module: "restic",
+        name: "restic",
+        puts: &["restic", "rclone"],
+        made: PeerBuild::Conda(&["restic=0.18.1", "rclone=1.73.3"]),
+    },
     // Checks the accessibility of the web page, in the browser of the tests.
     PeerRecipe {
         module: "axe-core",
@@ -283,7 +291,7 @@ Names (default: all):
   etcd, etcd-benchmark, etcd-clients, etcd-e2e, etcd-client-rs, etcd-3.4,
   etcdctl-3.4, etcd-gateway-python, kubernetes, kubernetes-e2e,
   kubernetes-clients, coredns, containerd, nomad, oci-conformance, checker,
-  axe-core
+  axe-core, restic
 ";
 
 /// Returns the names of the peers that tests need, the long ones included.

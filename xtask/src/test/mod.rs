@@ -164,6 +164,7 @@ fn waiting_steps(report: &mut TestRunReport, suites: &CargoSuites) -> Result<()>
 
 /// Runs all tests, and the long ones. Many of those measure times, so each has the machine for itself.
 fn long_steps(report: &mut TestRunReport, suites: &CargoSuites) -> Result<()> {
+    tools::install_missing(tools::LONG_TOOLS);
     suites.clippy(report)?;
     suites.units(report)?;
     suites.documentation(report)?;

@@ -43,6 +43,7 @@ const TOOLS: &[SystemTool] = &[
     SystemTool::new("iptables", "iptables"),
     SystemTool::new("host-local", "containernetworking-plugins"),
     SystemTool::new("ssh-keygen", "openssh-client"),
+    SystemTool::new("restic", "restic"),
     SystemTool::new("zstd", "zstd"),
     SystemTool::new("jq", "jq"),
     SystemTool::new("minisign", "minisign"),
@@ -54,6 +55,12 @@ const TOOLS: &[SystemTool] = &[
     SystemTool::new("chromedriver", "chromium-driver"),
     SystemTool::new("npm", "npm"),
     SystemTool::new("/usr/share/zoneinfo/Asia/Tokyo", "tzdata"),
+];
+
+/// The programs that only the long tests need.
+pub const LONG_TOOLS: &[SystemTool] = &[
+    SystemTool::new("pg_ctlcluster", "postgresql"),
+    SystemTool::new("sqlite3", "sqlite3"),
 ];
 
 /// Installs what is missing, as root on a machine with apt; says what it does and what it could not do.

@@ -28,6 +28,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ),
     ("revoada-net", &[]),
     ("revoada-volumes", &[]),
+    ("revoada-restic", &["revoada-net", "revoada-core"]),
     ("revoada-supervise", &["revoada-net", "revoada-core"]),
     (
         "revoada-mesh",
@@ -83,6 +84,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "revoada-scheduler",
             "revoada-supervise",
             "revoada-volumes",
+            "revoada-restic",
             "revoada-net",
             "revoada-core",
         ],
@@ -142,8 +144,24 @@ const ALLOWED: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "revoada-backup",
+        &[
+            "revoada-content",
+            "revoada-jobs",
+            "revoada-node",
+            "revoada-restic",
+            "revoada-rpc",
+            "revoada-scheduler",
+            "revoada-store",
+            "revoada-net",
+            "revoada-core",
+            "revoada-attest",
+        ],
+    ),
+    (
         "revoada-host",
         &[
+            "revoada-backup",
             "revoada-rpc",
             "revoada-registry",
             "revoada-content",
@@ -177,6 +195,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "revoada-scheduler",
             "revoada-host",
             "revoada-web",
+            "revoada-backup",
             "revoada-volumes",
             "revoada-content",
             "revoada-agent",

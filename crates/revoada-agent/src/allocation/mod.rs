@@ -405,6 +405,7 @@ impl AllocationRunner {
             sender,
             Box::new(restart),
             &has_passed,
+            self.agent.pauses.clone(),
         ));
         let mut changes = self.board.subscribe();
         let mut pids = changes.borrow().running_pids();

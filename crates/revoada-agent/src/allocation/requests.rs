@@ -76,6 +76,13 @@ impl AllocationRunner {
         self.board.borrow().live.get(task)?.running.clone()
     }
 
+    /// Returns the time until its lease ends its tasks, unless a leader renews it; none if it needs no lease.
+    pub fn lease_left(&self) -> Option<std::time::Duration> {
+        let stop_at_ms = self.board.borrow().lease.deadlines?.stop_at_ms;
+        let left_ms = stop_at_ms.saturating_sub(crate::clock::boot_time_ms());
+        Some(std::time::Duration::from_millis(left_ms))
+    }
+
     /// Returns the last results of its checks.
     pub fn checks(&self) -> Vec<CheckResult> {
         self.board.borrow().services.results.clone()

@@ -9,6 +9,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::AllocationRunner;
+use crate::checks::PauseGate;
 use crate::containers::ContainerDrivers;
 use crate::driver::TaskDriver;
 use crate::hooks::HookList;
@@ -30,6 +31,8 @@ pub(crate) struct AgentShared {
     pub containers: Arc<ContainerDrivers>,
     /// The volumes in its engine.
     pub volumes: Arc<NodeVolumes>,
+    /// The pauses of its containers for backups.
+    pub pauses: PauseGate,
     /// Its hooks.
     pub hooks: HookList,
     /// Its runners. Nobody takes this lock while looking at a runner's board.

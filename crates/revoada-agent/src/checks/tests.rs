@@ -40,7 +40,14 @@ impl CheckedTask {
         let ((publisher, health), (asker, restarts)) =
             (watch::channel(ServiceHealth::default()), mpsc::unbounded_channel());
         let restart = Box::new(move |task: &str, reason| drop(asker.send(format!("{task}: {reason}"))));
-        tokio::spawn(keep(vec![sample.task.clone()], tasks, publisher, restart, &|_| false));
+        tokio::spawn(keep(
+            vec![sample.task.clone()],
+            tasks,
+            publisher,
+            restart,
+            &|_| false,
+            PauseGate::default(),
+        ));
         Self {
             sample,
             running,

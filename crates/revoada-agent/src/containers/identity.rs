@@ -51,7 +51,7 @@ pub(crate) fn holder_name(of: &AllocationContext) -> String {
 }
 
 /// Returns the name of a task's container. It begins as Nomad's does, with the task and the allocation.
-pub(super) fn container_name(of: &AllocationContext, task: &str) -> String {
+pub(crate) fn container_name(of: &AllocationContext, task: &str) -> String {
     format!("{}-{}", engine_name_part(task), allocation_name(of))
 }
 

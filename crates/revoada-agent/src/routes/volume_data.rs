@@ -1,4 +1,4 @@
-//! The route that reads, fills and deletes volumes of the engine, for exports, imports and moves.
+//! The routes that read, fill and delete volumes of the engine, for exports, imports, moves and backups.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -13,23 +13,30 @@ use futures::{StreamExt as _, stream};
 use hyper::Method;
 use revoada_core::error::ErrorChain;
 use revoada_net::backoff::Backoff;
+use revoada_net::http_body::read_within;
 use revoada_scheduler::{ENGINE_VOLUME_PREFIX, FilledVolume};
 use revoada_volumes::{ArchiveFailure, ArchiveSummary};
+use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
 
+use super::limits::REQUEST_TIME_MAX;
 use super::request::{ClientAnswer, ClientQuery, ClientRefusal, JSON, typed_answer};
 use crate::allocation::AgentShared;
 use crate::containers::engine::EngineClient;
 use crate::driver::CommandLine;
 use crate::subprocess::{OutputPipe, SessionLeader};
 use crate::volume_program::{IMPORT, RECEIVE, SEND, SEND_CHANGING};
+use crate::{NodeAgent, backup};
 
 /// The size of one read from the program.
 const CHUNK_BYTES: usize = 128 << 10;
 /// The most bytes that are read of the program's result or error.
 const RESULT_BYTES_MAX: u64 = 16 << 10;
+/// The largest order for a backup or a restore.
+const ORDER_BYTES_MAX: usize = 16 << 20;
 /// The longest wait for the end of containers that the cluster counts as stopped or lost.
 const CONTAINERS_WAIT_MAX: Duration = Duration::from_secs(45);
 
@@ -63,9 +70,32 @@ pub(super) async fn answer(agent: &AgentShared, request: Request) -> ClientAnswe
         (&Method::GET, "confirm") => volume.folder().await.map(|_| Default::default()),
         (&Method::PUT, "move") => volume.fill(RECEIVE, body).await,
         (&Method::PUT, "import") => volume.fill(IMPORT, body).await,
+        (&Method::PUT, "restore") => volume.restore(body).await,
         (&Method::DELETE, "delete") => volume.delete().await,
         _ => Err(ClientRefusal::not_found("resource not found")),
     }
+}
+
+async fn read_order<T: DeserializeOwned>(body: Body) -> Result<T, ClientRefusal> {
+    let order = read_within(body, ORDER_BYTES_MAX, REQUEST_TIME_MAX)
+        .await
+        .map_err(failed)?;
+    // The parser's message could quote a credential.
+    serde_json::from_slice(&order).map_err(|_| ClientRefusal::invalid("the order is not valid"))
+}
+
+/// Backs up volumes, and answers with a line of JSON for each event. The backup ends when the answer is dropped.
+pub(super) async fn back_up(agent: NodeAgent, body: Body) -> ClientAnswer {
+    let (order, (events, received)) = (read_order(body).await?, tokio::sync::mpsc::unbounded_channel());
+    let work = tokio::spawn(async move {
+        let work = backup::back_up(agent.shared(), order, &events);
+        agent.shared().detached.run_until_cancelled(Box::pin(work)).await
+    });
+    let lines = stream::unfold((received, AbortOnDropHandle::new(work)), |(mut received, work)| async {
+        let line = serde_json::to_string(&received.recv().await?).map(|json| json + "\n");
+        Some((line, (received, work)))
+    });
+    Ok(typed_answer("application/x-ndjson", Body::from_stream(lines)))
 }
 
 /// A running `revoada task volume`. Dropping it kills it.
@@ -117,22 +147,16 @@ impl EngineVolume<'_> {
         self.engine.ask(&question).await.map_err(failed)
     }
 
-    /// Returns the command that starts this program with root's access to the engine's volumes.
     fn launcher(&self) -> Result<CommandLine, ClientRefusal> {
-        let program = &self.agent.settings.program;
-        if rustix::process::geteuid().is_root() {
-            let program = program.clone();
-            Ok(CommandLine {
-                program,
-                ..self.engine.command(&[])
-            })
-        } else if self.engine.is_podman {
-            Ok(self.engine.command(&["unshare", &program.to_string_lossy()]))
-        } else {
-            Err(ClientRefusal::invalid(
-                "only root can access Docker's volumes, and this node runs as another user; run it as root, or use podman",
-            ))
-        }
+        let launcher = crate::volume_program::launcher(&self.agent.settings.program, &self.engine);
+        launcher.map_err(|refusal| ClientRefusal::invalid(refusal.to_string()))
+    }
+
+    async fn create(&self) -> Result<(), ClientRefusal> {
+        self.launcher()?;
+        // Without this option, podman changes the owner and the mode of the volume's root at its first mount.
+        let options: &[&str] = if self.engine.is_podman { &["--opt=o=uid=0"] } else { &[] };
+        self.agent.volumes.create(self.name, options).await.map_err(failed)
     }
 
     async fn start(&self, mode: &str, input: Stdio) -> Result<VolumeProgram, ClientRefusal> {
@@ -177,10 +201,7 @@ impl EngineVolume<'_> {
 
     /// Creates the volume, and answers when it has the files of the archive in `body` on its disk.
     async fn fill(&self, mode: &str, body: Body) -> ClientAnswer {
-        self.launcher()?;
-        // Without this option, podman changes the owner and the mode of the volume's root at its first mount.
-        let options: &[&str] = if self.engine.is_podman { &["--opt=o=uid=0"] } else { &[] };
-        self.agent.volumes.create(self.name, options).await.map_err(failed)?;
+        self.create().await?;
         let (mut input, its_input) = socket_pair().map_err(failed)?;
         let mut program = self.start(mode, its_input).await?;
         let feed = async move {
@@ -199,7 +220,18 @@ impl EngineVolume<'_> {
         let Ok(result) = result else {
             return Err(program.crash().await);
         };
-        let summary = result.map_err(|failure| ClientRefusal::invalid(failure.message))?;
+        self.filled(&result.map_err(|failure| ClientRefusal::invalid(failure.message))?)
+    }
+
+    /// Creates the volume, and answers when it has the files of the snapshot that `body` names on its disk.
+    async fn restore(&self, body: Body) -> ClientAnswer {
+        let order = read_order(body).await?;
+        self.create().await?;
+        let restored = backup::restore(self.agent, self.name, order).await;
+        self.filled(&restored.map_err(failed)?)
+    }
+
+    fn filled(&self, summary: &ArchiveSummary) -> ClientAnswer {
         let filled = FilledVolume {
             engine: self.engine.kind().to_owned(),
             files: summary.files,

@@ -82,7 +82,8 @@ impl RoutePermission {
             (false, "nodes", _, "remove" | "try-remove") | (false, "shutdown", ..) => confirmed(Delete, NODES),
             // A join token, trust in a node, a restore, another declaration or a kubeconfig for any group each grant
             // everything. `recover` and `contacts` repair a cluster that has no quorum.
-            (_, "kubernetes", "kubeconfig", _) => Self::LastingChange,
+            // So does a repository of backups, which receives all data.
+            (_, "kubernetes", "kubeconfig", _) | (_, "backup", ..) => Self::LastingChange,
             (true, ..) | (_, "recover" | "contacts", ..) => Self::Confirmed(AccessRequest::EVERYTHING),
             _ => Self::LastingChange,
         }

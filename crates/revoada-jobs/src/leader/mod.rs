@@ -4,6 +4,7 @@
 //! with the lead, and the next leader loads the records, so no other node keeps a second copy of them.
 
 mod agents;
+mod backups;
 mod batch;
 #[cfg(test)]
 mod fixtures;
@@ -30,7 +31,7 @@ use revoada_net::backoff::Backoff;
 use revoada_net::task;
 use revoada_nomad::{JobsUnavailable, NomadApi, WorkFailure};
 use revoada_rpc::NodeRpc;
-use revoada_scheduler::{WorkCommand, WorkOutcome, WorkState};
+use revoada_scheduler::{VolumeCommand, WorkCommand, WorkOutcome, WorkState};
 use revoada_store::access::AccessControl;
 use revoada_store::audit::AuditTrail;
 use revoada_store::{Keyspace, KeyspaceError, StoreError};
@@ -38,6 +39,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 pub(crate) use self::agents::connected_allocation;
+pub use self::backups::{JobsLeader, announce_restored_volumes};
 use self::batch::{ExecutedBatch, ExecutedCommand};
 pub use self::stale_copy::StaleReads;
 pub(crate) use self::term::LeadingTerm;
@@ -182,14 +184,23 @@ impl TermLoop {
         let mut seed = [0; 32];
         (settings.entropy)(&mut seed).map_err(|error| StoreError::unavailable_because("no random bytes", error))?;
         let (restored, now_ns) = (storage.restored(&view), settings.now_ns());
+        let places = restored.and_then(|restored| backups::restored_volumes(&view, restored));
+        let has_places = places.is_some();
+        // A snapshot from before the records of volumes gets them at once.
+        let has_records = settings.consensus.read(|state| state.feature_level()) >= upkeep::VOLUME_RECORDS;
+        let enable = has_records.then_some(VolumeCommand::Enable);
+        let after_restore: Vec<_> = enable.into_iter().chain(places.map(VolumeCommand::Restored)).collect();
         let loading = storage.clone();
-        let loaded = task::blocking(move || loading.take_over(&view, seed, now_ns)).await?;
+        let loaded = task::blocking(move || loading.take_over(&view, seed, now_ns, after_restore)).await?;
         let LoadedWork {
             state: working,
             changes,
         } = loaded;
         if !changes.is_empty() && !storage.commit(changes).await? {
             return Err(StoreError::unavailable("another leader has taken over the jobs"));
+        }
+        if has_places {
+            announce_restored_volumes(&*settings.keyspace, &[]).await?;
         }
         let (sender, commands) = mpsc::channel(COMMANDS_WAITING_MAX);
         let states = watch::Sender::new(Arc::new(working.clone()));

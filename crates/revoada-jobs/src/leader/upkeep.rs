@@ -21,7 +21,7 @@ use super::term::TermState;
 use crate::limits::{CLUSTER_POLL_INTERVAL, LIVENESS_POLL_INTERVAL};
 
 /// The feature level from which volumes have records.
-const VOLUME_RECORDS: FeatureLevel = FeatureLevel::up_to(7);
+pub(super) const VOLUME_RECORDS: FeatureLevel = FeatureLevel::up_to(7);
 
 /// The result of a probe.
 struct FinishedProbe {

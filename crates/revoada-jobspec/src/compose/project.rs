@@ -111,9 +111,11 @@ pub fn translate(
             }
         }
         let mut group = json!({"Name": group_name, "Meta": relations.meta(service)});
-        if discards_image_volumes(section) {
+        let own = section.get("x-revoada").section();
+        if discards_image_volumes(&own) {
             group["Meta"][META_IMAGE_VOLUMES] = "discard".into();
         }
+        super::backup::add(&own.get("backup"), &mut task);
         let role = ServiceRole {
             is_awaited: relations.is_awaited(service),
             is_in_stack: is_stack,
@@ -137,8 +139,8 @@ pub fn translate(
 }
 
 /// Reads `x-revoada` of a service.
-fn discards_image_volumes(service: &ComposeSection<'_>) -> bool {
-    let rule = service.get("x-revoada").section().get("image_volumes");
+fn discards_image_volumes(own: &ComposeSection<'_>) -> bool {
+    let rule = own.get("image_volumes");
     let discards = rule.parsed("keep or discard", |text| match text {
         "keep" => Some(false),
         "discard" => Some(true),

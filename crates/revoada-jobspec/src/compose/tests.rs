@@ -201,6 +201,21 @@ volumes: {data: }
 }
 
 #[test]
+fn a_service_chooses_how_it_is_backed_up() {
+    use revoada_scheduler::BackupMethod;
+    let method = |keys: &str| {
+        let job = empty().admit(&service(keys)).job;
+        BackupMethod::of(&job, &job.task_groups[0], &job.task_groups[0].tasks[0])
+    };
+    assert_eq!(method("x-other: 1"), BackupMethod::Pause);
+    assert_eq!(method("x-revoada: {backup: skip}"), BackupMethod::Skip);
+    let dump = method("x-revoada: {backup: {dump: 'pg_dump -f $$OUT'}}");
+    assert_eq!(dump, BackupMethod::Dump("pg_dump -f $OUT".to_owned()));
+    let expected = "services.a.x-revoada.backup: \"never\" is not pause, live, skip or { dump: COMMAND }";
+    assert_eq!(empty().problems(&service("x-revoada: {backup: never}")), expected);
+}
+
+#[test]
 fn a_service_can_discard_the_volumes_of_its_image() {
     let keeps = |keys: &str| {
         let job = empty().admit(&service(keys)).job;

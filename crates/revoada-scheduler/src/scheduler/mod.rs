@@ -5,6 +5,7 @@
 //! marks every job. Rejected: a step for each kind of event, which has to be right for every order of events.
 
 mod assignments;
+mod backups;
 mod batch_limits;
 mod children;
 mod clock;
@@ -47,6 +48,7 @@ pub use clock::is_far_ahead;
 use evaluations::EvaluationCause;
 pub(crate) use memory::SchedulerMemory;
 pub use relocation::{CANNOT_MOVE, RebalanceStep};
+pub use transfers::is_plain_volume_name;
 pub use updates::needs_new_allocations;
 
 use crate::{

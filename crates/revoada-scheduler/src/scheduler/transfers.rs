@@ -15,8 +15,8 @@ use super::sanitize::bounded_text;
 use super::volumes::as_arguments;
 use crate::{
     DataClaim, DesiredStatus, EngineCopy, FilledVolume, JobNamespace, JobType, JobVersion, NamespacedName,
-    TransferCommand, TransferPhase, TransferStep, VolumeKey, VolumeRecord, VolumeStatus, VolumeTransfer, WorkId,
-    WorkNode, WorkNodeStatus, WorkRefused, WorkState, engine_name_part, engine_volume_prefix, limits,
+    TransferCommand, TransferPhase, TransferStep, VolumeKey, VolumeOwner, VolumeRecord, VolumeStatus, VolumeTransfer,
+    WorkId, WorkNode, WorkNodeStatus, WorkRefused, WorkState, engine_name_part, engine_volume_prefix, limits,
 };
 
 /// The beginning of the part that a copy has in its engine's name, between the node's prefix and the namespace.
@@ -38,7 +38,7 @@ fn copy_of(record: &VolumeRecord) -> EngineCopy {
 }
 
 /// Returns true for a name that Docker and Compose accept for a volume.
-fn is_plain_name(name: &str) -> bool {
+pub fn is_plain_volume_name(name: &str) -> bool {
     name.len() <= limits::IMPORTED_NAME_BYTES_MAX
         && name.starts_with(|first: char| first.is_ascii_alphanumeric())
         && name
@@ -69,7 +69,11 @@ impl WorkState {
         let VolumeKey { namespace, name, .. } = &volume.key;
         Some(format!(
             "waits while its volume {name} is being {} to {}; to end that, run: revoada volume cancel {}",
-            if transfer.is_import { "imported" } else { "moved" },
+            match (&transfer.restored, transfer.is_import) {
+                (Some(_), _) => "restored",
+                (None, true) => "imported",
+                (None, false) => "moved",
+            },
             transfer.target.node_name,
             as_arguments(namespace, name)
         ))
@@ -155,7 +159,10 @@ impl WorkState {
     fn original_of(&self, transfer: &VolumeTransfer) -> Option<&Arc<VolumeRecord>> {
         let original = transfer.original.as_ref()?;
         let record = self.get::<VolumeRecord>(&transfer.key_on(original.node));
-        record.filter(|record| record.engine_name == original.engine_name && record.status == VolumeStatus::Active)
+        let is_wanted = |status| {
+            status == VolumeStatus::Active || (status == VolumeStatus::Released && transfer.restored.is_some())
+        };
+        record.filter(|record| record.engine_name == original.engine_name && is_wanted(record.status))
     }
 
     fn has_running_users(&self, transfer: &VolumeTransfer) -> bool {
@@ -190,7 +197,9 @@ impl WorkState {
     /// Returns the reason why a transfer cannot begin or go on.
     fn transfer_problem(&self, transfer: &VolumeTransfer) -> Option<String> {
         let (name, target) = (&transfer.volume.name, &transfer.target);
-        for EngineCopy { node, node_name, .. } in transfer.original.iter().chain([target]) {
+        let is_restore = transfer.restored.is_some();
+        let source = transfer.original.iter().filter(|_| !is_restore);
+        for EngineCopy { node, node_name, .. } in source.chain([target]) {
             match self.get::<WorkNode>(node).map(|node| node.status) {
                 Some(WorkNodeStatus::Ready) => {}
                 Some(_) => return Some(format!("the node {node_name} is not responding")),
@@ -199,7 +208,7 @@ impl WorkState {
         }
         let is_other = |record: &&Arc<VolumeRecord>| match &transfer.original {
             Some(original) => record.key.node == target.node && target.node != original.node,
-            None => record.key.node == target.node || record.status == VolumeStatus::Active,
+            None => record.key.node == target.node || (record.status == VolumeStatus::Active && !is_restore),
         };
         if let Some(other) = self.volumes_named(&transfer.volume.namespace, name).find(is_other) {
             return Some(format!("the node {} has another volume {name:?}", other.node_name));
@@ -226,7 +235,7 @@ impl WorkState {
         match command {
             TransferCommand::Move { volume, to, author } => {
                 self.check_move(&volume, to)?;
-                self.begin_transfer(&volume, to, author)
+                self.begin_transfer(&volume, to, author, None)
             }
             TransferCommand::Import {
                 volume,
@@ -234,7 +243,19 @@ impl WorkState {
                 author,
             } => {
                 self.check_import(&volume, may_replace)?;
-                self.begin_transfer(&volume, volume.node, author)
+                self.begin_transfer(&volume, volume.node, author, None)
+            }
+            TransferCommand::Restore {
+                volume,
+                to,
+                owner,
+                may_replace,
+            } => {
+                if !may_replace && self.get::<VolumeRecord>(&volume).is_some() {
+                    return Err(WorkRefused::Conflict(format!("the volume {:?} exists", volume.name)));
+                }
+                // No user has this name, so nobody can upload an archive in place of the backup.
+                self.begin_transfer(&volume, to, String::new(), Some(owner))
             }
             TransferCommand::Fail { transfer, reason } => {
                 if let Ok(mut transfer) = self.active_transfer(transfer) {
@@ -322,14 +343,20 @@ impl WorkState {
             None if self.get::<JobNamespace>(namespace).is_none() => {
                 Err(WorkRefused::NotFound(format!("there is no namespace {namespace:?}")))
             }
-            None if !is_plain_name(name) => Err(WorkRefused::Invalid(format!(
+            None if !is_plain_volume_name(name) => Err(WorkRefused::Invalid(format!(
                 "{name:?} is not a name for a volume; use letters, digits, '_', '.' and '-'"
             ))),
             None => Ok(()),
         }
     }
 
-    fn begin_transfer(&mut self, volume: &VolumeKey, to: WorkId, author: String) -> Result<(), WorkRefused> {
+    fn begin_transfer(
+        &mut self,
+        volume: &VolumeKey,
+        to: WorkId,
+        author: String,
+        restored: Option<VolumeOwner>,
+    ) -> Result<(), WorkRefused> {
         if !self.records_volumes() {
             let reason = "the cluster keeps records of volumes only after `revoada upgrade finish`";
             return Err(WorkRefused::Invalid(reason.to_owned()));
@@ -338,7 +365,8 @@ impl WorkState {
         let transfer = VolumeTransfer {
             id: self.draw(),
             volume: NamespacedName::new(&volume.namespace, &volume.name),
-            is_import: to == volume.node,
+            is_import: to == volume.node || restored.is_some(),
+            restored,
             original: record.as_deref().map(copy_of),
             target: EngineCopy {
                 node: to,
@@ -408,7 +436,7 @@ impl WorkState {
         if transfer.phase != TransferPhase::Copying || transfer.target.engine_name != engine_name {
             return Err(WorkRefused::Conflict("another attempt has begun".to_owned()));
         }
-        if transfer.is_import && transfer.original.is_some() && filled.files == 0 {
+        if transfer.is_import && transfer.restored.is_none() && transfer.original.is_some() && filled.files == 0 {
             // `tar` writes a valid archive even if it has found none of its files.
             let reason = "the archive is empty, so the volume keeps its data".to_owned();
             return self.run_transfer_command(TransferCommand::Fail { transfer: id, reason });
@@ -418,7 +446,10 @@ impl WorkState {
         match &transfer.original {
             Some(original) => self.relocate_volume(&transfer.key_on(original.node), &node, &filled.engine, engine_name),
             None => {
+                let VolumeOwner { job, image } = transfer.restored.clone().unwrap_or_default();
                 self.put(VolumeRecord {
+                    job,
+                    image,
                     key: transfer.key_on(node.id),
                     node_name: node.name,
                     engine: filled.engine.clone(),

@@ -156,7 +156,7 @@ impl WorkState {
                 } else {
                     self.remove::<VolumeRecord>(&known.key);
                 }
-                record.create_ns = known.create_ns;
+                (record.create_ns, record.backup_ns) = (known.create_ns, known.backup_ns);
             }
             _ => return,
         }
@@ -197,14 +197,19 @@ impl WorkState {
             if !is_present && report.is_cut {
                 continue;
             }
-            if !is_present && known.engine.is_empty() {
+            if !is_present && known.engine.is_empty() && !known.is_from_snapshot {
                 // Only a claim has named it.
                 self.remove::<VolumeRecord>(&known.key);
                 continue;
             }
             let record = VolumeRecord {
                 node_name: node.name.clone(),
-                engine: if is_present { &report.engine } else { &known.engine }.clone(),
+                engine: if known.engine.is_empty() {
+                    &report.engine
+                } else {
+                    &known.engine
+                }
+                .clone(),
                 missing: !is_present,
                 ..(*known).clone()
             };

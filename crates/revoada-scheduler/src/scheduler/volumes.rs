@@ -227,6 +227,7 @@ impl WorkState {
                 from_image: volume.image.is_some(),
                 image_folder: folder.filter(|folder| !folder.is_empty()),
                 recorded: Timestamp::from_ns(volume.create_ns).rfc3339_seconds(),
+                last_backup: volume.backup_ns.map(|ns| Timestamp::from_ns(ns).rfc3339_seconds()),
             }
         };
         volumes.into_iter().map(summary).collect()
@@ -243,6 +244,7 @@ impl WorkState {
             VolumeCommand::Delete(key) => self.delete_volume(&key)?,
             VolumeCommand::CancelDeletions => {
                 self.forget_transfers();
+                self.mark_restored_claims();
                 let doomed = self
                     .all::<VolumeRecord>()
                     .filter(|volume| volume.status == VolumeStatus::Deleting);
@@ -251,6 +253,8 @@ impl WorkState {
                 }
             }
             VolumeCommand::Adopt(adoption) => self.adopt_volume(&adoption)?,
+            VolumeCommand::BackedUp { volumes, time_ns } => self.note_backup(&volumes, time_ns),
+            VolumeCommand::Restored(volumes) => self.relocate_restored(&volumes),
         }
         self.memory.mark_blocked();
         Ok(())

@@ -90,7 +90,7 @@ impl SimTerm {
         let TakenWorkStorage { storage, view } = taken.ok()?;
         let mut seed = [0; 32];
         chance.fill(&mut seed);
-        let loaded = storage.take_over(&view, seed, node.now_ns());
+        let loaded = storage.take_over(&view, seed, node.now_ns(), Vec::new());
         let LoadedWork { state, changes } = loaded.expect("the records can be read");
         if !changes.is_empty() && !storage.commit(changes).await.ok()? {
             return None;

@@ -7,6 +7,7 @@
 
 mod access;
 mod backpressure;
+mod backups;
 mod bootstrap;
 mod bridges;
 mod clocks;

@@ -1,5 +1,6 @@
 //! A cluster for tests: the scheduler, a clock, the stored records, and agents that follow their assignments.
 
+mod backups;
 mod clocks;
 mod data;
 mod exclusive;

@@ -37,19 +37,19 @@ const JOB: &str = r#"job "NAME" {
   }
 }"#;
 
-fn with_jobs(draft: &mut DraftDeclaration) {
+pub fn with_jobs(draft: &mut DraftDeclaration) {
     let region = "global".to_owned();
     draft.face = FabricFace::new(FaceSpec::Nomad { region });
 }
 
 /// A host with a shell, a home folder, a podman and the folder of a node. Dropping it ends the node and its tasks.
-struct ShellHost {
+pub struct ShellHost {
     namespace: String,
-    home: PathBuf,
+    pub home: PathBuf,
 }
 
 impl ShellHost {
-    fn new(hosts: &Hosts, number: usize, folder: &Path) -> Self {
+    pub fn new(hosts: &Hosts, number: usize, folder: &Path) -> Self {
         let home = folder.join(number.to_string());
         fs::create_dir_all(home.join("bin")).unwrap();
         std::os::unix::fs::symlink(program(), home.join("bin/revoada")).unwrap();
@@ -69,7 +69,7 @@ impl ShellHost {
         Self { namespace, home }
     }
 
-    fn run(&self, script: &str) -> Output {
+    pub fn run(&self, script: &str) -> Output {
         let mut command = Command::new("nsenter");
         command
             .arg(format!("--net=/run/netns/{}", self.namespace))
@@ -91,7 +91,7 @@ impl ShellHost {
     }
 
     /// Runs commands that succeed, and returns their output.
-    fn does(&self, script: &str) -> String {
+    pub fn does(&self, script: &str) -> String {
         let output = self.run(script);
         assert!(
             output.status.success(),
@@ -102,7 +102,7 @@ impl ShellHost {
     }
 
     /// Runs commands that fail with this text.
-    fn refuses(&self, script: &str, text: &str) {
+    pub fn refuses(&self, script: &str, text: &str) {
         let output = self.run(script);
         let reported = String::from_utf8_lossy(&output.stderr);
         assert!(

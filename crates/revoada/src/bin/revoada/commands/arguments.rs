@@ -230,7 +230,7 @@ Examples:
     Content(commands::content::ContentArguments),
     /// Saves, inspects and restores snapshots
     Snapshot(commands::snapshot::SnapshotArguments),
-    /// Writes verified snapshots to a folder, once or regularly
+    /// Backs up and restores the cluster with volumes and images
     Backup(commands::backup::BackupArguments),
     /// Copies resources between backends, or imports keys from etcd
     Migrate(commands::migrate::MigrateArguments),

@@ -140,7 +140,7 @@ pub async fn run(context: &CommandContext, command: CliCommand) -> CommandOutcom
         CliCommand::Check(arguments) => Box::pin(ready(check::run(context, &arguments))),
         CliCommand::Content(arguments) => Box::pin(content::run(context, arguments)),
         CliCommand::Snapshot(arguments) => Box::pin(snapshot::run(context, arguments)),
-        CliCommand::Backup(arguments) => Box::pin(async move { backup::run(context, &arguments).await }),
+        CliCommand::Backup(arguments) => Box::pin(backup::run(context, arguments)),
         CliCommand::Migrate(arguments) => Box::pin(async move { migrate::run(context, &arguments).await }),
         CliCommand::Chain(arguments) => Box::pin(chain::run(context, arguments)),
         CliCommand::Upgrade(arguments) => Box::pin(async move { upgrade::run(context, &arguments).await }),

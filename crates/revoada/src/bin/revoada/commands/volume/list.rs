@@ -70,6 +70,10 @@ fn size(volume: &VolumeSummary) -> String {
     volume.size_bytes.map_or_else(|| "-".to_owned(), byte_size)
 }
 
+fn last_backup(volume: &VolumeSummary) -> &str {
+    volume.last_backup.as_deref().unwrap_or("never")
+}
+
 fn or_dash(words: impl Iterator<Item = String>) -> String {
     words
         .reduce(|all, next| all + " " + &next)
@@ -82,7 +86,8 @@ fn users(volume: &VolumeSummary) -> String {
 
 fn table(volumes: &[VolumeSummary], with_namespaces: bool) -> TextTable {
     let skipped = usize::from(!with_namespaces);
-    let mut table = TextTable::new(&["NAMESPACE", "NAME", "NODE", "SIZE", "STATUS", "USERS"][skipped..]).wrapped();
+    let mut table =
+        TextTable::new(&["NAMESPACE", "NAME", "NODE", "SIZE", "STATUS", "LAST BACKUP", "USERS"][skipped..]).wrapped();
     for volume in volumes {
         let (condition, style) = condition(volume);
         let cells = [
@@ -91,6 +96,7 @@ fn table(volumes: &[VolumeSummary], with_namespaces: bool) -> TextTable {
             volume.node.as_str().into(),
             size(volume).into(),
             TableCell::styled(condition, style),
+            last_backup(volume).into(),
             users(volume).into(),
         ];
         table.row(cells.into_iter().skip(skipped));
@@ -110,6 +116,7 @@ fn details(volume: &VolumeSummary) -> String {
         ("node", format!("{} ({})", volume.node, volume.node_id.short())),
         ("status", condition(volume).0.to_owned()),
         ("size", size(volume)),
+        ("last backup", last_backup(volume).to_owned()),
         ("users", users(volume)),
         ("allocations", or_dash(volume.allocations.iter().map(|id| id.short()))),
         ("origin", origin),
@@ -147,6 +154,7 @@ mod tests {
                 group: "db".to_owned(),
             }],
             allocations: vec![WorkId(1)],
+            last_backup: Some("2030-01-31T18:00:00Z".to_owned()),
             ..VolumeSummary::default()
         };
         let left = VolumeSummary {
@@ -155,9 +163,9 @@ mod tests {
             ..VolumeSummary::default()
         };
         let expected = "\
-NAME     NODE    SIZE       STATUS        USERS
-shop_db  node-1  123.4 MiB  in use        shop/db
-shop_db  node-2  -          node removed  -
+NAME     NODE    SIZE       STATUS        LAST BACKUP           USERS
+shop_db  node-1  123.4 MiB  in use        2030-01-31T18:00:00Z  shop/db
+shop_db  node-2  -          node removed  never                 -
 ";
         assert_eq!(table(&[used, left], false).render(OutputDevice::PLAIN), expected);
     }

@@ -7,6 +7,7 @@ mod export;
 mod import;
 pub mod left_behind;
 mod list;
+mod restore;
 mod transfer;
 
 use clap::builder::NonEmptyStringValueParser;
@@ -29,6 +30,7 @@ Examples:
   revoada volume export shop_db --to db.tar
   revoada volume import shop_db --from db.tar
   revoada volume move shop_db --to node-2
+  revoada volume restore shop_db --at 2h --as shop_db_old
   revoada volume cancel shop_db
   revoada volume delete shop_db --node node-2
   revoada volume adopt shop_db --to node-3     after node-3 has joined again
@@ -52,7 +54,9 @@ pub enum VolumeSubcommand {
     Import(import::ImportArguments),
     /// Moves a volume to another node, with the services that use it
     Move(transfer::MoveArguments),
-    /// Ends the move or import of a volume, and keeps it as it was
+    /// Brings a volume back from a backup
+    Restore(restore::VolumeRestoreArguments),
+    /// Ends a move, import or restore, and keeps the volume as it was
     Cancel(NamedVolume),
     /// Deletes a volume that no job uses, with its files
     Delete(delete::DeleteArguments),
@@ -137,6 +141,7 @@ pub async fn run(context: &CommandContext, arguments: VolumeArguments) -> Comman
         VolumeSubcommand::Move(arguments) => transfer::relocate(context, &arguments)
             .await
             .map(|()| CommandExit::Done),
+        VolumeSubcommand::Restore(arguments) => restore::run(context, arguments).await.map(|()| CommandExit::Done),
         VolumeSubcommand::Cancel(volume) => transfer::cancel(context, &volume).await.map(|()| CommandExit::Done),
         VolumeSubcommand::Delete(arguments) => delete::run(context, &arguments).await,
         VolumeSubcommand::Adopt(arguments) => adopt::run(context, &arguments).await,

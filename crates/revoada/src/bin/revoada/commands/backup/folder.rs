@@ -1,7 +1,7 @@
-//! `backup`: writes verified snapshots into a folder, once or at an interval, and deletes old ones.
+//! `backup --to`: writes verified snapshots into a folder, once or at an interval, and deletes old ones.
 
 use std::io::Write as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
@@ -13,43 +13,30 @@ use revoada_core::limits;
 use revoada_core::text::byte_size;
 use serde::Serialize;
 
-use super::backend_gaps;
-use super::interruption::Interruption;
+use crate::commands::backend_gaps;
+use crate::commands::interruption::Interruption;
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::output::note;
 
-/// Writes verified snapshots to a folder, once or regularly
+/// The flags of `backup --to`.
 #[derive(Debug, Args)]
-#[command(after_help = "\
-Examples:
-  revoada backup --to /srv/backups      a single backup, for cron or a timer
-  revoada backup --every 6h --keep 20 --to /srv/backups
-
-With --every the command runs until Ctrl-C or SIGTERM. Each backup is synced,
-read back, and checked for everything that a restore would refuse. Only then is
-it named CLUSTER-IDENTITY.WRITER.TIME.rREVISION.snap, and older backups
-of the same writer are deleted, so several machines and nodes may share a
-folder. `revoada snapshot restore FILE` restores a backup.
-
-To have a node take backups itself, add this to its configuration:
-  backup: { every: 6h, keep: 20, to: /srv/backups }")]
-pub struct BackupArguments {
-    /// Folder for the backups; created if its parent folder exists
+pub struct FolderFlags {
+    /// Folder for snapshots without volumes and images; created if its parent folder exists
     #[arg(long, value_name = "DIR")]
-    pub to: PathBuf,
+    pub to: Option<PathBuf>,
     /// Interval between backups, such as 6h or 30min [default: a single backup]
-    #[arg(long, value_name = "DURATION", value_parser = apart)]
+    #[arg(long, value_name = "DURATION", value_parser = apart, requires = "to")]
     pub every: Option<Duration>,
     /// Number of this writer's backups to keep [default: all; with --every: 20]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..), requires = "to")]
     pub keep: Option<u32>,
     /// Name of the writer in the file names, where punctuation becomes - [default: the host name]
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", requires = "to")]
     pub writer: Option<String>,
 }
 
-fn apart(text: &str) -> Result<Duration, String> {
+pub(super) fn apart(text: &str) -> Result<Duration, String> {
     let every = humantime::parse_duration(text).map_err(|error| format!("{error}; for example 6h"))?;
     if every < limits::BACKUP_EVERY_MIN {
         return Err("the shortest interval is one second".to_owned());
@@ -69,13 +56,17 @@ struct BackupOutput {
     deleted: Vec<PathBuf>,
 }
 
-pub async fn run(context: &CommandContext, arguments: &BackupArguments) -> CommandOutcome {
-    if make_folder(&arguments.to).map_err(failed)? {
-        note(format!("created the folder {}", arguments.to.display()));
+pub async fn run(context: &CommandContext, to: &Path, arguments: &FolderFlags) -> CommandOutcome {
+    if make_folder(to).map_err(failed)? {
+        note(format!("created the folder {}", to.display()));
     }
+    context.out.warn(
+        "a snapshot holds no volumes, images or pinned files, and it contains secrets in clear text; \
+         `revoada backup setup` makes encrypted backups of everything",
+    );
     let Some(every) = arguments.every else {
         let keep = arguments.keep.map_or(usize::MAX, |keep| keep as usize);
-        once(context, arguments, keep).await?;
+        once(context, to, arguments, keep).await?;
         return Ok(CommandExit::Done);
     };
     let keep = arguments.keep.map_or(limits::BACKUPS_KEPT, |keep| keep as usize);
@@ -83,20 +74,21 @@ pub async fn run(context: &CommandContext, arguments: &BackupArguments) -> Comma
     tokio::select! {
         // A backup that is under way is dropped, and nothing of it stays.
         () = interruption.received() => Ok(CommandExit::Done),
-        error = again_and_again(context, arguments, every, keep) => Err(error),
+        error = again_and_again(context, to, arguments, every, keep) => Err(error),
     }
 }
 
 /// Makes backups until stdout is closed or waiting cannot help, and returns the error.
 async fn again_and_again(
     context: &CommandContext,
-    arguments: &BackupArguments,
+    to: &Path,
+    arguments: &FolderFlags,
     every: Duration,
     keep: usize,
 ) -> CliError {
     let mut backoff = BackupBackoff::default();
     loop {
-        let pause = match once(context, arguments, keep).await {
+        let pause = match once(context, to, arguments, keep).await {
             Ok(backup) => {
                 backoff.reset();
                 let now_ms = system::clock()();
@@ -122,10 +114,10 @@ fn failed(error: BackupError) -> CliError {
     }
 }
 
-async fn once(context: &CommandContext, arguments: &BackupArguments, keep: usize) -> Result<Backup, CliError> {
+async fn once(context: &CommandContext, to: &Path, arguments: &FolderFlags, keep: usize) -> Result<Backup, CliError> {
     let cluster = context.find().await?.status.cluster;
     let writer = arguments.writer.clone().unwrap_or_else(system::hostname);
-    let folder = BackupFolder::new(&arguments.to, &cluster.name, &cluster.digest, &writer);
+    let folder = BackupFolder::new(to, &cluster.name, &cluster.digest, &writer);
     // Before the download, so that a folder that cannot be written to costs nobody a snapshot.
     let taken_ms = system::clock()();
     let mut unfinished = folder.begin().map_err(failed)?;
@@ -134,7 +126,7 @@ async fn once(context: &CommandContext, arguments: &BackupArguments, keep: usize
         unfinished.write_all(&chunk).map_err(|source| {
             failed(BackupError::File {
                 verb: "write to",
-                path: arguments.to.clone(),
+                path: to.to_owned(),
                 source,
             })
         })?;

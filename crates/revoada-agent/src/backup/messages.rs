@@ -1,0 +1,112 @@
+//! The orders of the leader for backups and restores, and the answers of a node. Only trusted nodes get orders.
+
+use revoada_restic::ResticRepository;
+use revoada_scheduler::WorkId;
+use serde::{Deserialize, Serialize};
+
+/// The volumes that a node has to back up.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct NodeBackupOrder {
+    /// The repository.
+    pub repository: ResticRepository,
+    /// The bound of each pause.
+    pub pause_max_ms: u64,
+    /// The volumes.
+    pub volumes: Vec<OrderedVolume>,
+}
+
+/// A volume of a [`NodeBackupOrder`].
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct OrderedVolume {
+    /// Its namespace.
+    pub namespace: String,
+    /// Its name.
+    pub name: String,
+    /// The engine's name for it.
+    pub engine_name: String,
+    /// The allocations that had it mounted at the time of the order.
+    pub allocations: Vec<WorkId>,
+    /// The tags of its snapshot.
+    pub tags: Vec<String>,
+    /// Its last snapshot.
+    pub parent: Option<String>,
+}
+
+/// The way in which a volume was copied.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum CopyMethod {
+    /// The copy shows one instant.
+    #[default]
+    Instant,
+    /// A service has written a dump into it, and kept running.
+    Dump,
+    /// A service kept running.
+    Live,
+}
+
+impl CopyMethod {
+    /// All methods.
+    pub const ALL: [Self; 3] = [Self::Instant, Self::Dump, Self::Live];
+
+    /// Returns the tag of a snapshot that was made in this way.
+    pub const fn tag(self) -> &'static str {
+        match self {
+            Self::Instant => "method=instant",
+            Self::Dump => "method=dump",
+            Self::Live => "method=live",
+        }
+    }
+}
+
+/// The backup of one volume.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SavedVolume {
+    /// restic's id of its snapshot.
+    pub snapshot: String,
+    /// The way in which it was copied.
+    pub method: CopyMethod,
+    /// The size of its files.
+    pub bytes: u64,
+    /// The time for which its writers were paused.
+    pub paused_ms: u64,
+}
+
+/// A line of a node's answer to a [`NodeBackupOrder`]. `volume` is a position in the order.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum NodeBackupEvent {
+    /// restic has read a part of a volume.
+    Progress {
+        /// The volume.
+        volume: usize,
+        /// The size of that part.
+        bytes: u64,
+    },
+    /// A pass has stored the snapshot with this id. Unless `Saved` names it, it is of no use afterwards.
+    Stored(String),
+    /// A volume is backed up.
+    Saved {
+        /// The volume.
+        volume: usize,
+        /// Its backup.
+        saved: SavedVolume,
+    },
+    /// A volume is not backed up.
+    Failed {
+        /// The volume.
+        volume: usize,
+        /// The problem, with the remedy.
+        reason: String,
+    },
+}
+
+/// The source of a restored volume.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct VolumeRestoreOrder {
+    /// The repository.
+    pub repository: ResticRepository,
+    /// restic's id of the snapshot.
+    pub snapshot: String,
+}

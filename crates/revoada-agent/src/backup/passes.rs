@@ -1,0 +1,360 @@
+//! The passes of restic over the volumes of one order.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use revoada_core::timestamp::milliseconds;
+use revoada_restic::{BackupRun, ResticFault, ResticProcess, SavedSnapshot};
+use revoada_scheduler::{BackupMethod, WorkId};
+use rustix::fs::{CWD, Mode};
+use tokio::net::unix::pipe;
+use tokio::sync::mpsc::UnboundedSender;
+use tokio::time::Instant;
+
+use super::VolumeBackupError;
+use super::messages::{CopyMethod, NodeBackupEvent, NodeBackupOrder, SavedVolume};
+use super::pause::ContainerPause;
+use super::store::{ROOT, StoredVolume, VolumeAccess, VolumeStore};
+use super::writers::VolumeWriter;
+use crate::checks::run_script;
+use crate::clock::unix_time_ns;
+use crate::volume_program::{COUNT_CHANGED, MARK_CHANGED, SYNC};
+
+/// The tag of a snapshot that shows no single instant, and only prepares the second pass.
+const FIRST_PASS_TAG: &str = "first-pass";
+/// The named pipe at which restic waits for the pause.
+const GATE: &str = "gate";
+/// The interval at which the agent looks whether restic has arrived there.
+const GATE_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// The most by which the times of files lag behind the clock: a few ticks of the kernel.
+const FILE_CLOCK_LAG_NS: u64 = 50_000_000;
+/// The time limit of a dump command.
+const DUMP_TIME_MAX: Duration = Duration::from_secs(6 * 3_600);
+
+/// A volume while it is backed up.
+struct OpenVolume {
+    /// Its position in the order.
+    position: usize,
+    stored: StoredVolume,
+    /// The snapshot of its last pass, or of its last backup.
+    parent: Option<String>,
+}
+
+pub(super) struct NodeBackup<'a> {
+    store: VolumeStore<'a>,
+    order: &'a NodeBackupOrder,
+    events: &'a UnboundedSender<NodeBackupEvent>,
+    /// The dump commands that have succeeded. Each runs once in an allocation, however many volumes that has.
+    dumps: BTreeSet<(WorkId, String)>,
+}
+
+/// Joins the volumes that have a common container. `containers` has those of each volume.
+fn with_common_writers(containers: BTreeMap<usize, BTreeSet<String>>) -> Vec<Vec<usize>> {
+    let mut groups: Vec<(Vec<usize>, BTreeSet<String>)> = Vec::new();
+    for (volume, mut writers) in containers {
+        let tied: Vec<_> = groups
+            .extract_if(.., |(_, others)| !others.is_disjoint(&writers))
+            .collect();
+        let mut volumes = Vec::new();
+        for (others, their_writers) in tied {
+            volumes.extend(others);
+            writers.extend(their_writers);
+        }
+        volumes.push(volume);
+        groups.push((volumes, writers));
+    }
+    groups.into_iter().map(|(volumes, _)| volumes).collect()
+}
+
+impl<'a> NodeBackup<'a> {
+    pub fn new(
+        store: VolumeStore<'a>,
+        order: &'a NodeBackupOrder,
+        events: &'a UnboundedSender<NodeBackupEvent>,
+    ) -> Self {
+        Self {
+            store,
+            order,
+            events,
+            dumps: BTreeSet::new(),
+        }
+    }
+
+    pub async fn run(mut self) {
+        let (mut pausable, mut idle) = (BTreeMap::new(), BTreeSet::new());
+        for (position, volume) in self.order.volumes.iter().enumerate() {
+            let writers = self.store.writers(volume).await;
+            if writers.iter().all(|writer| writer.method == BackupMethod::Pause) {
+                idle.extend(writers.is_empty().then_some(position));
+                pausable.insert(position, writers.into_iter().map(|writer| writer.container).collect());
+            } else {
+                let result = self.copy_live(position, writers).await;
+                self.report(&[position], result.map(|saved| vec![saved]));
+            }
+        }
+        for group in with_common_writers(pausable) {
+            let result = self.copy_instant(&group, idle.contains(&group[0])).await;
+            self.report(&group, result);
+        }
+    }
+
+    fn send(&self, event: NodeBackupEvent) {
+        drop(self.events.send(event));
+    }
+
+    fn report(&self, volumes: &[usize], result: Result<Vec<SavedVolume>, VolumeBackupError>) {
+        for (index, &volume) in volumes.iter().enumerate() {
+            self.send(match &result {
+                Ok(all) => NodeBackupEvent::Saved {
+                    volume,
+                    saved: all[index].clone(),
+                },
+                Err(error) => NodeBackupEvent::Failed {
+                    volume,
+                    reason: error.to_string(),
+                },
+            });
+        }
+    }
+
+    async fn open(&self, position: usize) -> Result<OpenVolume, VolumeBackupError> {
+        let volume = &self.order.volumes[position];
+        let names = ["volumes", volume.namespace.as_str(), volume.name.as_str()];
+        Ok(OpenVolume {
+            position,
+            stored: self.store.volume(&volume.engine_name, names).await?,
+            parent: volume.parent.clone(),
+        })
+    }
+
+    fn start_pass(
+        &self,
+        volume: &OpenVolume,
+        access: VolumeAccess,
+        tag: &str,
+        options: &[&str],
+    ) -> Result<ResticProcess, VolumeBackupError> {
+        let tags = [&self.order.volumes[volume.position].tags[..], &[tag.to_owned()]].concat();
+        let run = BackupRun {
+            host: &self.store.agent.settings.name,
+            tags: &tags,
+            parent: volume.parent.as_deref(),
+            rest: &[options, &[ROOT]].concat(),
+        };
+        Ok(self
+            .store
+            .restic
+            .backup(&self.store.launcher(&volume.stored, access), &run)?)
+    }
+
+    async fn finish_pass(&self, volume: usize, pass: ResticProcess) -> Result<SavedSnapshot, VolumeBackupError> {
+        let progress = |bytes| self.send(NodeBackupEvent::Progress { volume, bytes });
+        progress(0);
+        let saved = pass.saved(&progress).await?;
+        self.send(NodeBackupEvent::Stored(saved.short_id.clone()));
+        Ok(saved)
+    }
+
+    /// Returns a time before the change time of every file that is written from now on. The sync makes that hold for mapped
+    /// files too, whose next write then faults.
+    async fn begin_watching(&self, volume: &OpenVolume) -> Result<u64, VolumeBackupError> {
+        let since_ns = unix_time_ns().saturating_sub(FILE_CLOCK_LAG_NS);
+        self.store.survey(SYNC, &volume.stored, 0).await?;
+        Ok(since_ns)
+    }
+
+    /// Runs the dump commands of a volume's writers, and copies it while they run.
+    async fn copy_live(
+        &mut self,
+        position: usize,
+        mut writers: Vec<VolumeWriter>,
+    ) -> Result<SavedVolume, VolumeBackupError> {
+        let mut method = CopyMethod::Live;
+        // The command of a Pod belongs into the container that has the volume.
+        writers.sort_by_key(|writer| !writer.is_listed);
+        for VolumeWriter {
+            task, method: asked, ..
+        } in &writers
+        {
+            let BackupMethod::Dump(command) = asked else { continue };
+            let (allocation, script) = (&task.task.of.allocation, ["sh", "-c", command].map(str::to_owned));
+            method = CopyMethod::Dump;
+            if self.dumps.contains(&(allocation.id, command.clone())) {
+                continue;
+            }
+            let reason = match run_script(task, &script, DUMP_TIME_MAX).await {
+                Ok(exit) if exit.code == 0 => {
+                    self.dumps.insert((allocation.id, command.clone()));
+                    continue;
+                }
+                Ok(exit) => format!("it exited with {}: {:?}", exit.code, exit.output.trim()),
+                Err(reason) => reason,
+            };
+            let task = allocation.name();
+            return Err(VolumeBackupError::Dump { task, reason });
+        }
+        let volume = self.open(position).await?;
+        let since_ns = self.begin_watching(&volume).await?;
+        let pass = self.start_pass(&volume, VolumeAccess::ReadLive, method.tag(), &[])?;
+        let saved = self.finish_pass(position, pass).await?;
+        self.store.survey(MARK_CHANGED, &volume.stored, since_ns).await?;
+        Ok(SavedVolume {
+            snapshot: saved.short_id,
+            method,
+            bytes: saved.bytes,
+            paused_ms: 0,
+        })
+    }
+
+    /// Copies volumes as they are at one instant. A volume that `is_idle` is alone, and usually needs one pass.
+    async fn copy_instant(&self, positions: &[usize], is_idle: bool) -> Result<Vec<SavedVolume>, VolumeBackupError> {
+        let mut volumes = Vec::new();
+        for position in positions {
+            volumes.push(self.open(*position).await?);
+        }
+        let (tag, since_ns) = match is_idle {
+            true => (
+                CopyMethod::Instant.tag(),
+                unix_time_ns().saturating_sub(FILE_CLOCK_LAG_NS),
+            ),
+            false => (FIRST_PASS_TAG, self.begin_watching(&volumes[0]).await?),
+        };
+        for volume in &mut volumes {
+            let pass = self.start_pass(volume, VolumeAccess::Read, tag, &[])?;
+            match self.finish_pass(volume.position, pass).await {
+                Ok(saved)
+                    if is_idle
+                        && self
+                            .store
+                            .survey(COUNT_CHANGED, &volume.stored, since_ns)
+                            .await?
+                            .changed
+                            == 0 =>
+                {
+                    return Ok(vec![instant(saved, Duration::ZERO)]);
+                }
+                Ok(saved) => volume.parent = Some(saved.short_id),
+                // A file that is replaced while it is read is an error for restic. The second pass reads it again.
+                Err(VolumeBackupError::Restic(error)) if error.fault == ResticFault::UnreadableFiles => {}
+                Err(error) => return Err(error),
+            }
+        }
+        let result = self.second_pass(&volumes, since_ns).await;
+        // The next backup must not take a mapped file for unchanged either.
+        for volume in &volumes {
+            self.store.survey(MARK_CHANGED, &volume.stored, since_ns).await?;
+        }
+        result
+    }
+
+    /// Starts a pass that waits before it reads the volume, until the returned pipe is closed. restic reads its file of
+    /// exclusions after it has derived its key and locked the repository, so that time is no part of the pause.
+    async fn start_waiting_pass(
+        &self,
+        volume: &OpenVolume,
+    ) -> Result<(ResticProcess, pipe::Sender), VolumeBackupError> {
+        let gate = volume.stored.place.join(GATE);
+        drop(std::fs::remove_file(&gate));
+        rustix::fs::mkfifoat(CWD, &gate, Mode::RUSR | Mode::WUSR).map_err(io::Error::from)?;
+        let pass = self.start_pass(
+            volume,
+            VolumeAccess::Read,
+            CopyMethod::Instant.tag(),
+            &["--exclude-file", GATE],
+        )?;
+        while !pass.has_ended() {
+            // It fails while the pipe has no reader.
+            if let Ok(gate) = pipe::OpenOptions::new().open_sender(&gate) {
+                return Ok((pass, gate));
+            }
+            tokio::time::sleep(GATE_POLL_INTERVAL).await;
+        }
+        self.finish_pass(volume.position, pass).await?;
+        Err(io::Error::other("restic has not waited for the pause").into())
+    }
+
+    async fn second_pass(&self, volumes: &[OpenVolume], since_ns: u64) -> Result<Vec<SavedVolume>, VolumeBackupError> {
+        let (mut passes, mut gates, mut writers) = (Vec::new(), Vec::new(), Vec::new());
+        for volume in volumes {
+            let (pass, gate) = self.start_waiting_pass(volume).await?;
+            passes.push((volume.position, pass));
+            gates.push(gate);
+        }
+        for volume in volumes {
+            writers.extend(self.store.writers(&self.order.volumes[volume.position]).await);
+        }
+        // A paused process may not be killable, and exclusive work has to be dead when its lease has run out.
+        let leases = writers.iter().filter_map(|writer| writer.lease_left);
+        let limit = leases.fold(Duration::from_millis(self.order.pause_max_ms), Duration::min);
+        let containers = Vec::from_iter(BTreeSet::from_iter(
+            writers.iter().map(|writer| writer.container.as_str()),
+        ));
+        let (agent, began) = (self.store.agent, Instant::now());
+        let mut pause = match containers.is_empty() {
+            true => None,
+            false => Some(ContainerPause::begin(agent, &containers, limit)?),
+        };
+        let copy = async {
+            if let Some(pause) = &mut pause {
+                pause.reached().await?;
+            }
+            for volume in volumes {
+                self.store.survey(MARK_CHANGED, &volume.stored, since_ns).await?;
+            }
+            let paused_ns = unix_time_ns();
+            // Any later write then has a later change time.
+            tokio::time::sleep(Duration::from_nanos(FILE_CLOCK_LAG_NS)).await;
+            gates.clear();
+            let saved = try_join_all(passes.drain(..).map(|(volume, pass)| self.finish_pass(volume, pass))).await?;
+            for volume in volumes {
+                if self
+                    .store
+                    .survey(COUNT_CHANGED, &volume.stored, paused_ns)
+                    .await?
+                    .changed
+                    > 0
+                {
+                    return Err(VolumeBackupError::ChangedInPause);
+                }
+            }
+            Ok(saved)
+        };
+        let copied = match containers.is_empty() {
+            true => Ok(copy.await),
+            false => tokio::time::timeout_at(began + limit, copy).await,
+        };
+        // Before its gate opens, a pass that has not begun gets its signal.
+        passes.clear();
+        let mut paused = Duration::ZERO;
+        if let Some(pause) = pause {
+            pause.end(agent).await;
+            paused = began.elapsed();
+        }
+        let saved = copied.map_err(|_| VolumeBackupError::PauseTooLong(limit.into()))??;
+        Ok(saved.into_iter().map(|saved| instant(saved, paused)).collect())
+    }
+}
+
+fn instant(saved: SavedSnapshot, paused: Duration) -> SavedVolume {
+    SavedVolume {
+        snapshot: saved.short_id,
+        method: CopyMethod::Instant,
+        bytes: saved.bytes,
+        paused_ms: milliseconds(paused),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn volumes_share_a_pause_if_a_chain_of_writers_joins_them() {
+        let writers: [&[&str]; 6] = [&["db"], &[], &["web"], &["cache"], &["db", "web"], &[]];
+        let writers = writers.map(|names| names.iter().map(|name| (*name).to_owned()).collect());
+        let groups = with_common_writers(writers.into_iter().enumerate().collect());
+        assert_eq!(groups, [vec![1], vec![3], vec![0, 2, 4], vec![5]]);
+    }
+}

@@ -1,0 +1,63 @@
+//! The containers that can write to a volume.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use revoada_scheduler::BackupMethod;
+use serde_json::Value;
+
+use super::messages::OrderedVolume;
+use super::store::VolumeStore;
+use crate::containers::identity::container_name;
+use crate::driver::RunningTask;
+
+/// A running container of an allocation that has a volume mounted.
+pub(super) struct VolumeWriter {
+    pub task: RunningTask,
+    /// The engine's name for it.
+    pub container: String,
+    pub method: BackupMethod,
+    /// The engine lists the volume among its mounts. It does not list one of which only a folder is mounted.
+    pub is_listed: bool,
+    /// The time until its lease runs out.
+    pub lease_left: Option<Duration>,
+}
+
+impl VolumeStore<'_> {
+    /// Returns the running containers of the allocations with a volume, except those that mount it read-only.
+    pub async fn writers(&self, volume: &OrderedVolume) -> Vec<VolumeWriter> {
+        let mut allocations = BTreeSet::from_iter(volume.allocations.iter().copied());
+        let report = self.agent.volumes.report().borrow().clone();
+        let mounted = report.iter().flat_map(|report| &report.mounted);
+        allocations.extend(
+            mounted
+                .filter(|one| one.engine_name == volume.engine_name)
+                .map(|one| one.allocation),
+        );
+        let mut writers = Vec::new();
+        for runner in allocations.into_iter().filter_map(|id| self.agent.runner(id)) {
+            let Some(of) = runner.with_folder() else { continue };
+            for spec in &of.group.tasks {
+                let is_container = matches!(spec.driver.as_str(), "docker" | "podman");
+                let Some(task) = runner.running(&spec.name).filter(|_| is_container) else {
+                    continue;
+                };
+                let container = container_name(&of, &spec.name);
+                let question = ["container", "inspect", "--format={{json .Mounts}}", &container];
+                let mounts = self.engine.ask(&question).await.unwrap_or_default();
+                let mut mounts: Vec<Value> = serde_json::from_str(&mounts).unwrap_or_default();
+                mounts.retain(|mount| mount["Name"] == volume.engine_name.as_str());
+                if mounts.is_empty() || mounts.iter().any(|mount| mount["RW"] != false) {
+                    writers.push(VolumeWriter {
+                        task,
+                        container,
+                        method: BackupMethod::of(&of.version.job, &of.group, spec),
+                        is_listed: !mounts.is_empty(),
+                        lease_left: runner.lease_left(),
+                    });
+                }
+            }
+        }
+        writers
+    }
+}

@@ -1,0 +1,63 @@
+//! The health check. Every user may read it, so it names no repository and no volume.
+
+use std::time::Duration;
+
+use revoada_store::HealthCheck;
+
+use crate::records::BackupSchedule;
+
+const NAME: &str = "backup";
+/// The least time that a backup may take before it is overdue.
+const GRACE_MS_MIN: u64 = 60_000;
+
+/// Returns the problem of a cluster's backups, if there is one.
+pub(crate) fn problem(schedule: &BackupSchedule, now_ms: u64) -> Option<HealthCheck> {
+    let every_ms = Some(schedule.policy.every_ms).filter(|every_ms| *every_ms > 0)?;
+    let age = |time_ms: u64| humantime::format_duration(Duration::from_secs(now_ms.saturating_sub(time_ms) / 1_000));
+    let newest = match schedule.succeeded_ms {
+        Some(succeeded_ms) => format!("the newest complete one is {} old", age(succeeded_ms)),
+        None => "there is no complete one".to_owned(),
+    };
+    let since_ms = schedule.succeeded_ms.unwrap_or_default().max(schedule.set_up_ms);
+    let what = if schedule.failures > 0 {
+        "the last backup has failed"
+    } else if now_ms.saturating_sub(since_ms) > every_ms.saturating_add(every_ms.max(GRACE_MS_MIN)) {
+        "a backup is overdue"
+    } else {
+        let has_warnings = !schedule.last.as_ref()?.warnings.is_empty();
+        let warning = "old backups could not be deleted; `revoada backup list` shows the reason";
+        return has_warnings.then(|| HealthCheck::warning(NAME, warning));
+    };
+    Some(HealthCheck {
+        name: NAME.to_owned(),
+        ok: false,
+        detail: format!("{what}, and {newest}; `revoada backup list` shows more"),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::LastAttempt;
+
+    #[test]
+    fn the_check_fails_after_a_failure_and_after_two_intervals() {
+        let (mut schedule, hour) = (BackupSchedule::default(), 3_600_000);
+        let detail = |schedule: &BackupSchedule, hours: u64| {
+            problem(schedule, hours * hour).map(|check| (check.ok, check.detail))
+        };
+        let mut attempt = LastAttempt {
+            ended_ms: hour,
+            ..LastAttempt::default()
+        };
+        schedule.end(attempt.clone());
+        assert_eq!(detail(&schedule, 13), None);
+        let overdue = "a backup is overdue, and the newest complete one is 13h old; `revoada backup list` shows more";
+        assert_eq!(detail(&schedule, 14), Some((false, overdue.to_owned())));
+        attempt.failures.push("the volume secret_plans: no space".to_owned());
+        schedule.end(attempt);
+        let failed =
+            "the last backup has failed, and the newest complete one is 1h old; `revoada backup list` shows more";
+        assert_eq!(detail(&schedule, 2), Some((false, failed.to_owned())));
+    }
+}

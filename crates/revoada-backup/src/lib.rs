@@ -1,0 +1,34 @@
+//! Backups of a whole cluster in a restic repository: its snapshot, its volumes, its pushed images and its pinned files.
+//!
+//! The leader makes each backup. It has every trusted node store its own volumes, so their data never passes through the cluster.
+//! It then stores the images and files, and last the cluster's snapshot, whose tags name all other parts. So a backup exists
+//! completely or not at all, and the repository alone is enough to list and to restore it.
+//!
+//! The repository's credentials are in a key that no snapshot holds and no API reads. That is why a restored cluster writes to no
+//! repository before its own setup.
+
+#![warn(clippy::unwrap_used)]
+
+mod catalog;
+mod cluster_restore;
+mod content;
+mod error;
+mod health;
+mod listing;
+mod locks;
+mod messages;
+mod node_probe;
+mod records;
+mod retention;
+mod routes;
+mod run;
+mod service;
+mod setup;
+mod volume_backup;
+mod volume_restore;
+
+pub use error::BackupFailure;
+pub use messages::*;
+pub use revoada_jobs::CopyMethod;
+pub use revoada_restic::ResticRepository;
+pub use service::{BackupParts, BackupService};

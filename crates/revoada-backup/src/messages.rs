@@ -1,0 +1,331 @@
+//! The requests and answers of `POST /v1/backup/OPERATION`.
+//!
+//! | operation | request | result |
+//! |---|---|---|
+//! | `setup` | [`SetupRequest`] | [`SetupResult`] |
+//! | `password` | none | the password |
+//! | `now` | none | [`BackupReport`] |
+//! | `list` | [`BackupSelection`] | [`BackupList`] |
+//! | `inspect` | [`BackupSelection`] | [`BackupReport`] |
+//! | `restore` | [`ClusterRestoreRequest`] | [`RestoreOutcome`] |
+//! | `restore-volume` | [`VolumeRestoreRequest`] | [`RestoreOutcome`] |
+
+use revoada_jobs::CopyMethod;
+use revoada_restic::ResticRepository;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::BackupFailure;
+
+/// A line of the answer to an operation. The last one is `Done` or `Failed`.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum BackupEvent {
+    /// The operation goes on.
+    Progress(BackupProgress),
+    /// Its result.
+    Done(Value),
+    /// Its failure.
+    Failed(BackupFailure),
+}
+
+/// The present step of an operation.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupProgress {
+    /// The step, such as `backing up the volume shop_db`.
+    pub step: String,
+    /// The bytes that it has read; 0 if they are not counted.
+    pub bytes: u64,
+}
+
+/// The backups that are kept. A backup stays if any rule keeps it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupRetention {
+    /// Number of the newest backups.
+    pub last: u32,
+    /// Number of days whose last backups are kept.
+    pub daily: u32,
+    /// Number of weeks whose last backups are kept.
+    pub weekly: u32,
+    /// Number of months whose last backups are kept.
+    pub monthly: u32,
+}
+
+impl Default for BackupRetention {
+    fn default() -> Self {
+        Self {
+            last: 20,
+            daily: 7,
+            weekly: 4,
+            monthly: 0,
+        }
+    }
+}
+
+/// The settings of backups, without credentials.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupPolicy {
+    /// The interval between two backups; 0 if the cluster makes none by itself.
+    pub every_ms: u64,
+    /// The backups that are kept.
+    pub keep: BackupRetention,
+    /// The bound of the pause of a volume's writers.
+    pub pause_max_ms: u64,
+}
+
+impl Default for BackupPolicy {
+    fn default() -> Self {
+        Self {
+            every_ms: 6 * 3_600_000,
+            keep: BackupRetention::default(),
+            pause_max_ms: 8_000,
+        }
+    }
+}
+
+/// A change of the settings. Whatever it lacks stays as it is.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SetupRequest {
+    /// The repository. Its address and its password may be empty.
+    pub repository: ResticRepository,
+    /// See [`BackupPolicy::every_ms`].
+    pub every_ms: Option<u64>,
+    /// See [`BackupPolicy::keep`].
+    pub keep: Option<BackupRetention>,
+    /// See [`BackupPolicy::pause_max_ms`].
+    pub pause_max_ms: Option<u64>,
+}
+
+/// The settings after a setup.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct SetupResult {
+    /// The repository's address, without credentials.
+    pub repository: String,
+    /// The setup has created the repository.
+    pub created: bool,
+    /// The password, if the cluster has generated it and no setup has returned it yet.
+    pub password: Option<String>,
+    /// The nodes that reach the repository.
+    pub nodes: Vec<String>,
+    /// The other settings.
+    pub policy: BackupPolicy,
+}
+
+/// A way to name a backup.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum BackupChoice {
+    /// The newest one.
+    #[default]
+    Newest,
+    /// The newest one that is at least so old.
+    AgeMs(u64),
+    /// The newest one that was complete at this time, in milliseconds since 1970.
+    TimeMs(u64),
+    /// The one with this id.
+    Id(String),
+}
+
+/// A backup in a repository.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BackupSelection {
+    /// The repository; the cluster's own if its address is empty.
+    pub repository: ResticRepository,
+    /// The backup.
+    pub at: BackupChoice,
+}
+
+/// A volume in a backup.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BackedUpVolume {
+    /// Its namespace.
+    pub namespace: String,
+    /// Its name.
+    pub name: String,
+    /// The name of its node.
+    pub node: String,
+    /// restic's id of its snapshot, in which its files are below `/data`.
+    pub snapshot: String,
+    /// The way in which it was copied.
+    pub method: CopyMethod,
+    /// The size of its files.
+    pub bytes: u64,
+    /// The time for which its writers were paused.
+    pub paused_ms: u64,
+}
+
+/// The contents of one backup.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BackupReport {
+    /// Its id.
+    pub id: String,
+    /// The time at which it had all its data, in RFC 3339.
+    pub time: String,
+    /// The name of its cluster.
+    pub cluster: String,
+    /// Its volumes.
+    pub volumes: Vec<BackedUpVolume>,
+    /// Number of its tags of images.
+    pub images: u64,
+    /// Number of its pinned files.
+    pub files: u64,
+    /// The size of all its data, before compression and deduplication.
+    pub bytes: u64,
+    /// The data that it cannot hold, such as host paths, each with the reason.
+    pub lacks: Vec<String>,
+    /// The data that it should hold and does not, each with the reason.
+    pub failures: Vec<String>,
+    /// Problems that concern no data of it, such as old backups that could not be deleted.
+    pub warnings: Vec<String>,
+}
+
+/// The state of a backup in a repository.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum BackupCondition {
+    /// Nothing has failed.
+    Complete,
+    /// A volume, an image or a file has failed.
+    Incomplete,
+    /// It has expired, and stays only with the volumes of which it is the newest backup.
+    Expired,
+}
+
+/// A line of the list of backups.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ListedBackup {
+    /// Its id.
+    pub id: String,
+    /// The time at which it had all its data, in RFC 3339.
+    pub time: String,
+    /// The name of its cluster.
+    pub cluster: String,
+    /// This cluster has made it.
+    pub own: bool,
+    /// Its state.
+    pub status: BackupCondition,
+    /// The names of its volumes, with `NAMESPACE/` before those of other namespaces than `default`.
+    pub volumes: Vec<String>,
+    /// The size of all its data, before compression and deduplication.
+    pub bytes: u64,
+    /// restic's id of the snapshot with `cluster.snap` and `backup.json`.
+    pub snapshot: String,
+}
+
+/// The last attempt of a cluster to make a backup.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LastAttempt {
+    /// The time of its start, in milliseconds since 1970.
+    pub began_ms: u64,
+    /// The time of its end.
+    pub ended_ms: u64,
+    /// See [`BackupReport::lacks`].
+    pub lacks: Vec<String>,
+    /// The reasons why it has failed; none if it has succeeded.
+    pub failures: Vec<String>,
+    /// See [`BackupReport::warnings`].
+    pub warnings: Vec<String>,
+}
+
+/// The backups in a repository.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct BackupList {
+    /// The repository's address, without credentials.
+    pub repository: String,
+    /// The backups, the oldest first.
+    pub items: Vec<ListedBackup>,
+    /// The settings, if it is the cluster's own repository.
+    pub policy: Option<BackupPolicy>,
+    /// The cluster's last attempt, if it is its own repository.
+    pub last: Option<LastAttempt>,
+    /// The cluster is making a backup.
+    pub running: bool,
+}
+
+/// The restore of a whole cluster.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ClusterRestoreRequest {
+    /// The backup.
+    pub backup: BackupSelection,
+    /// The backup's users replace those of a cluster that has some.
+    pub with_users: bool,
+    /// Existing data may be replaced.
+    pub may_replace: bool,
+}
+
+/// The restore of one volume.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct VolumeRestoreRequest {
+    /// The backup. Only those that hold the volume count.
+    pub backup: BackupSelection,
+    /// The volume's namespace.
+    pub namespace: String,
+    /// Its name in the backup.
+    pub name: String,
+    /// The name or id of its node, if several have a volume of this name.
+    pub node: Option<String>,
+    /// The name of the restored volume, if that is another.
+    pub new_name: Option<String>,
+    /// The name of the node that gets it; by default the one that has it.
+    pub to: Option<String>,
+    /// An existing volume may be replaced.
+    pub may_replace: bool,
+}
+
+/// The end of a restore.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RestoreOutcome {
+    /// Nothing was changed, because data would be replaced.
+    Unconfirmed {
+        /// The id of the backup.
+        backup: String,
+        /// The effect, as a sentence for the user to confirm.
+        question: String,
+    },
+    /// The data is back.
+    Restored(RestoreReport),
+}
+
+/// The data that a restore has brought back.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RestoreReport {
+    /// The id of the backup.
+    pub backup: String,
+    /// Its time, in RFC 3339.
+    pub time: String,
+    /// The volumes.
+    pub volumes: Vec<RestoredFiles>,
+    /// Number of tags of images.
+    pub images: u64,
+    /// Number of pinned files.
+    pub files: u64,
+    /// Number of users, if they were restored.
+    pub users: Option<u64>,
+    /// The things that need the user's attention.
+    pub warnings: Vec<String>,
+}
+
+/// A restored volume.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RestoredFiles {
+    /// Its namespace.
+    pub namespace: String,
+    /// Its name.
+    pub name: String,
+    /// The name of its node.
+    pub node: String,
+    /// Number of its files, folders and links.
+    pub files: u64,
+    /// The size of their data.
+    pub bytes: u64,
+}

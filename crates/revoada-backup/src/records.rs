@@ -1,0 +1,191 @@
+//! The keys of backups in the keyspace. No snapshot holds them, and only the leader writes them.
+
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+
+use revoada_core::error::ErrorKind;
+use revoada_core::keyspace::{KeyRange, KeyspaceView, Txn, TxnOp};
+use revoada_restic::ResticRepository;
+use revoada_store::{Consistency, Keyspace};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::error::to_json;
+use crate::{BackupFailure, BackupPolicy, LastAttempt};
+
+/// The repository with its credentials.
+const REPOSITORY: &[u8] = b"\0backup/repository";
+/// A generated password, until a setup has succeeded with it. A setup that fails may have created its repository.
+const NEW_PASSWORD: &[u8] = b"\0backup/new-password";
+/// The [`BackupSchedule`].
+const SCHEDULE: &[u8] = b"\0backup/schedule";
+
+/// The pause after the first failure. Each further failure doubles it.
+const RETRY_MS_MIN: u64 = 60_000;
+/// The most lines of each list of an attempt that are stored.
+const LINES_KEPT: usize = 100;
+/// The most periods that may have left locks.
+const INTERRUPTIONS_KEPT: usize = 8;
+
+/// The settings of backups, and how they have gone.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct BackupSchedule {
+    pub policy: BackupPolicy,
+    /// The time of the last setup.
+    pub set_up_ms: u64,
+    /// The end of the last attempt that has succeeded.
+    pub succeeded_ms: Option<u64>,
+    pub last: Option<LastAttempt>,
+    /// Number of failed attempts in a row.
+    pub failures: u32,
+    /// The start of an attempt that has not ended.
+    pub running_since_ms: Option<u64>,
+    /// The last attempts during which a restic of this cluster may have died.
+    pub interruptions: Vec<RangeInclusive<u64>>,
+    /// The host names of the nodes during those attempts and the last one.
+    pub hostnames: BTreeSet<String>,
+    /// Backups were deleted, and their data is still in the repository.
+    pub needs_prune: bool,
+    /// The time at which such data was last deleted.
+    pub pruned_ms: u64,
+}
+
+impl BackupSchedule {
+    /// Returns true if the cluster should begin a backup by itself.
+    pub fn is_due(&self, now_ms: u64) -> bool {
+        let every_ms = self.policy.every_ms;
+        let Some(last) = &self.last else { return every_ms > 0 };
+        let (since_ms, pause_ms) = match self.failures.checked_sub(1) {
+            None => (last.began_ms, every_ms),
+            Some(_) if last.ended_ms < self.set_up_ms => (last.ended_ms, 0),
+            Some(doublings) => (last.ended_ms, every_ms.min(RETRY_MS_MIN << doublings.min(32))),
+        };
+        // After the clock was set back, the last attempt is in the future.
+        every_ms > 0 && now_ms.checked_sub(since_ms).is_none_or(|age_ms| age_ms >= pause_ms)
+    }
+
+    /// Records the start of an attempt.
+    pub fn begin(&mut self, now_ms: u64) {
+        if let Some(former_ms) = self.running_since_ms.replace(now_ms) {
+            self.note_interruption(former_ms..=now_ms);
+        }
+    }
+
+    pub fn note_interruption(&mut self, period: RangeInclusive<u64>) {
+        self.interruptions.push(period);
+        self.interruptions
+            .drain(..self.interruptions.len().saturating_sub(INTERRUPTIONS_KEPT));
+    }
+
+    /// Records the end of an attempt.
+    pub fn end(&mut self, mut attempt: LastAttempt) {
+        for lines in [&mut attempt.lacks, &mut attempt.failures] {
+            let more = lines.split_off(LINES_KEPT.min(lines.len())).len();
+            lines.extend((more > 0).then(|| format!("and {more} more")));
+        }
+        if attempt.failures.is_empty() {
+            (self.succeeded_ms, self.failures) = (Some(attempt.ended_ms), 0);
+        } else {
+            self.failures = self.failures.saturating_add(1);
+        }
+        (self.running_since_ms, self.last) = (None, Some(attempt));
+    }
+
+    /// Reads it from the state that this node has.
+    pub fn at_hand(keyspace: &dyn Keyspace) -> Option<Self> {
+        let mut stored = None;
+        keyspace.look(&mut |view| stored = view.get(SCHEDULE).map(|stored| stored.value.clone()));
+        serde_json::from_slice(&stored?).ok()
+    }
+
+    pub async fn write(&self, keyspace: &dyn Keyspace) -> Result<(), BackupFailure> {
+        write(keyspace, vec![TxnOp::put(SCHEDULE, to_json(self))]).await
+    }
+}
+
+/// All records.
+pub(crate) struct BackupRecords {
+    /// None before the first setup.
+    pub repository: Option<ResticRepository>,
+    pub new_password: Option<String>,
+    pub schedule: BackupSchedule,
+}
+
+fn decode<T: DeserializeOwned>(view: &KeyspaceView, key: &[u8]) -> Result<Option<T>, BackupFailure> {
+    let decoded = view
+        .get(key)
+        .map(|stored| serde_json::from_slice(&stored.value))
+        .transpose();
+    decoded.map_err(|_| {
+        BackupFailure::new(
+            ErrorKind::Unsupported,
+            "this version cannot read the settings of backups",
+        )
+    })
+}
+
+async fn write(keyspace: &dyn Keyspace, operations: Vec<TxnOp>) -> Result<(), BackupFailure> {
+    keyspace.txn(Txn::always(operations)).await?;
+    Ok(())
+}
+
+impl BackupRecords {
+    pub async fn read(keyspace: &dyn Keyspace) -> Result<Self, BackupFailure> {
+        let view = keyspace.view(Consistency::Linearizable).await?;
+        Ok(Self {
+            repository: decode(&view, REPOSITORY)?,
+            new_password: decode(&view, NEW_PASSWORD)?,
+            schedule: decode(&view, SCHEDULE)?.unwrap_or_default(),
+        })
+    }
+
+    /// Returns the cluster's own repository.
+    pub fn own_repository(&self) -> Result<ResticRepository, BackupFailure> {
+        let message = "this cluster has no repository for backups: run `revoada backup setup --repository ADDRESS`";
+        self.repository.clone().ok_or_else(|| BackupFailure::invalid(message))
+    }
+
+    pub async fn write_new_password(keyspace: &dyn Keyspace, password: &str) -> Result<(), BackupFailure> {
+        write(keyspace, vec![TxnOp::put(NEW_PASSWORD, to_json(&password))]).await
+    }
+
+    /// Stores the result of a setup.
+    pub async fn write_setup(
+        keyspace: &dyn Keyspace,
+        repository: &ResticRepository,
+        schedule: &BackupSchedule,
+    ) -> Result<(), BackupFailure> {
+        let operations = vec![
+            TxnOp::put(REPOSITORY, to_json(repository)),
+            TxnOp::put(SCHEDULE, to_json(schedule)),
+            TxnOp::delete(KeyRange::One(NEW_PASSWORD.into())),
+        ];
+        write(keyspace, operations).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn backups_are_due_at_the_interval_and_sooner_after_failures() {
+        let (mut schedule, minute) = (BackupSchedule::default(), 60_000);
+        assert!(schedule.is_due(0));
+        let mut due_after = |failures: &[&str]| {
+            schedule.end(LastAttempt {
+                began_ms: 9 * minute,
+                ended_ms: 10 * minute,
+                failures: failures.iter().map(|text| (*text).to_owned()).collect(),
+                ..LastAttempt::default()
+            });
+            assert!(schedule.is_due(minute), "the clock was set back");
+            (10..).find(|minutes| schedule.is_due(minutes * minute)).unwrap()
+        };
+        let outcomes: [&[&str]; 5] = [&[], &["x"], &["x"], &["x"], &[]];
+        assert_eq!(outcomes.map(&mut due_after), [369, 11, 12, 14, 369]);
+        schedule.policy.every_ms = 0;
+        assert!(!schedule.is_due(u64::MAX));
+    }
+}

@@ -1,0 +1,137 @@
+//! `backup now`, `backup list` and `backup inspect`.
+
+use revoada_backup::{BackupCondition, BackupList, BackupReport, BackupSelection, CopyMethod};
+use revoada_core::error::ErrorKind;
+use revoada_core::text::{byte_size, counted};
+use revoada_core::timestamp::Timestamp;
+
+use super::operation::call;
+use super::repository::{ChosenBackup, RepositoryFlags};
+use crate::connect::CommandContext;
+use crate::failure::CliError;
+use crate::output::{OutputDevice, TableCell, TextStyle, TextTable};
+use crate::printable::printable;
+
+/// Returns a heading with indented lines; nothing without lines.
+fn section(heading: &str, lines: &[String]) -> String {
+    let lines = lines.iter().map(|line| format!("  {}\n", printable(line)));
+    lines
+        .reduce(|all, next| all + &next)
+        .map(|lines| format!("{heading}:\n{lines}"))
+        .unwrap_or_default()
+}
+
+pub async fn back_up(context: &CommandContext) -> Result<(), CliError> {
+    let report: BackupReport = call(context, "now", &()).await?;
+    context
+        .out
+        .value(&report, || render_report(&report, context.out.device()))?;
+    match report.failures.first() {
+        None => Ok(()),
+        Some(first) => {
+            let message = format!("the backup {} is incomplete: {}", report.id, printable(first));
+            Err(CliError::new(ErrorKind::Unavailable, message).exit(1))
+        }
+    }
+}
+
+pub async fn inspect(context: &CommandContext, backup: &ChosenBackup) -> Result<(), CliError> {
+    let report: BackupReport = call(context, "inspect", &backup.read()?).await?;
+    context
+        .out
+        .value(&report, || render_report(&report, context.out.device()))
+}
+
+fn render_report(report: &BackupReport, device: OutputDevice) -> String {
+    let mut text = format!(
+        "backup {} of {}: the snapshot, {}, {} and {}, {}\n",
+        printable(&report.id),
+        printable(&report.time),
+        counted(report.volumes.len() as u64, "volume", "volumes"),
+        counted(report.images, "image", "images"),
+        counted(report.files, "pinned file", "pinned files"),
+        byte_size(report.bytes)
+    );
+    let mut table = TextTable::new(&["NAMESPACE", "VOLUME", "NODE", "SIZE", "SNAPSHOT", "COPIED"]);
+    for volume in &report.volumes {
+        let method = match (volume.method, volume.paused_ms) {
+            (CopyMethod::Instant, 0) => "while idle".to_owned(),
+            (CopyMethod::Instant, ms) => format!("in a pause of {:.1} s", ms as f64 / 1_000.0),
+            (CopyMethod::Dump, _) => "live, after a dump".to_owned(),
+            (CopyMethod::Live, _) => "live".to_owned(),
+        };
+        let cells = [
+            &volume.namespace,
+            &volume.name,
+            &volume.node,
+            &byte_size(volume.bytes),
+            &volume.snapshot,
+            &method,
+        ];
+        table.row(cells.map(|cell| cell.as_str().into()));
+    }
+    if !report.volumes.is_empty() {
+        text += &table.render(device);
+    }
+    text + &section("it lacks", &report.lacks)
+        + &section("failed", &report.failures)
+        + &section("warnings", &report.warnings)
+}
+
+pub async fn list(context: &CommandContext, repository: &RepositoryFlags) -> Result<(), CliError> {
+    let selection = BackupSelection {
+        repository: repository.read()?,
+        ..BackupSelection::default()
+    };
+    let list: BackupList = call(context, "list", &selection).await?;
+    context.out.value(&list, || render_list(&list, context.out.device()))
+}
+
+fn render_list(list: &BackupList, device: OutputDevice) -> String {
+    let mut table = TextTable::new(&["ID", "TIME", "CLUSTER", "SIZE", "STATUS", "VOLUMES"]).wrapped();
+    for backup in &list.items {
+        let status = match backup.status {
+            BackupCondition::Complete => TableCell::styled("complete", TextStyle::Good),
+            BackupCondition::Incomplete => TableCell::styled("incomplete", TextStyle::Bad),
+            BackupCondition::Expired => TableCell::styled("expired", TextStyle::Warn),
+        };
+        let cluster = if backup.own {
+            backup.cluster.clone()
+        } else {
+            format!("{} (other)", backup.cluster)
+        };
+        let volumes = if backup.volumes.is_empty() {
+            "-".to_owned()
+        } else {
+            backup.volumes.join(" ")
+        };
+        let (id, time) = (backup.id.as_str(), backup.time.as_str());
+        table.row([
+            id.into(),
+            time.into(),
+            cluster.into(),
+            byte_size(backup.bytes).into(),
+            status,
+            volumes.into(),
+        ]);
+    }
+    let mut text = if list.items.is_empty() {
+        "no backups yet\n".to_owned()
+    } else {
+        table.render(device)
+    };
+    text += &format!("\nrepository: {}\n", printable(&list.repository));
+    text.extend(
+        list.policy
+            .iter()
+            .map(|policy| format!("backups: {}\n", super::setup::describe(policy))),
+    );
+    text.extend(list.running.then_some("a backup is being made\n"));
+    if let Some(last) = &list.last {
+        let time = Timestamp::from_ms(last.ended_ms).rfc3339_seconds();
+        text += &section(&format!("the last backup failed at {time}"), &last.failures);
+        text += &section("the last backup lacks", &last.lacks);
+        text += &section("warnings", &last.warnings);
+    }
+    text
+}
