@@ -307,8 +307,8 @@ impl ContainerDrivers {
         }
     }
 
-    /// Returns the first process and the id of a task's container, and records them. Returns none before it has started.
-    async fn process_of(&self, task: &TaskContext) -> Option<String> {
+    /// Returns the status, the first process and the id of a task's container, separated by spaces.
+    async fn state_of(&self, task: &TaskContext) -> Option<String> {
         let name = identity::container_name(&task.of, &task.spec.name);
         let question = [
             "container",
@@ -316,7 +316,12 @@ impl ContainerDrivers {
             "--format={{.State.Status}} {{.State.Pid}} {{.Id}}",
             &name,
         ];
-        let answer = self.engine().await.ok()?.ask(&question).await.ok()?;
+        self.engine().await.ok()?.ask(&question).await.ok()
+    }
+
+    /// Returns the first process and the id of a task's container, and records them. Returns none before it has started.
+    async fn process_of(&self, task: &TaskContext) -> Option<String> {
+        let answer = self.state_of(task).await?;
         let (status, process) = answer.split_once(' ')?;
         if matches!(status, "configured" | "created" | "initialized") {
             return None;
@@ -364,6 +369,11 @@ impl TaskDriver for ContainerDrivers {
         }
         let files = task_files(task);
         drop(tokio::task::spawn_blocking(move || mounts::unpin(&files)).await);
+    }
+
+    async fn is_alive(&self, task: &RunningTask) -> bool {
+        let state = self.state_of(&task.task).await.unwrap_or_default();
+        matches!(state.split(' ').next(), Some("running" | "paused"))
     }
 
     async fn exec(&self, task: &RunningTask, command: &[String], tty: bool) -> Result<CommandLine, String> {

@@ -174,6 +174,11 @@ pub(crate) trait TaskDriver: Send + Sync {
     /// ends.
     async fn started(&self, _task: &TaskContext, _launch: &TaskLaunch) {}
 
+    /// Returns true if a task has not exited, although its supervisor may not know of an exit yet; false if that is unknown.
+    async fn is_alive(&self, _task: &RunningTask) -> bool {
+        true
+    }
+
     /// Returns the command that runs a program inside a task, with the task's user, environment and limits. With `tty`, the
     /// caller gives it a terminal.
     async fn exec(&self, task: &RunningTask, command: &[String], tty: bool) -> Result<CommandLine, String>;

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use super::error::{Cause, ClientError};
-use super::http::{Client, OutgoingRequest};
+use super::http::{BufferedAnswer, Client, OutgoingRequest};
 use super::path::PathBuilder;
 
 /// The longest standstill of an upload. The node's own limit is shorter, so that it names the reason if it can.
@@ -134,6 +134,20 @@ impl Client {
             .parameter("name", addition.name.as_ref())
             .parameter("pin", Some(addition.is_pinned))
             .parameter("size_bytes", addition.size_bytes);
+        let answer = self.upload_blob(Method::POST, path.build(), chunks).await?;
+        match answer.status.is_success() {
+            true => self.parse(&answer.bytes, true),
+            false => Err(self.refused(answer.status, &answer.bytes, true)),
+        }
+    }
+
+    /// Sends a blob, and returns the answer, whatever its status.
+    pub(super) async fn upload_blob(
+        &self,
+        method: Method,
+        path: String,
+        chunks: BoxStream<'static, io::Result<Bytes>>,
+    ) -> Result<BufferedAnswer, ClientError> {
         let (report, mut progress) = watch::channel(UploadProgress::default());
         // It outlives the body, so that the end of the body does not look like a change.
         let reports = report.clone();
@@ -149,7 +163,7 @@ impl Client {
             body: SentBody::new(StreamBody::new(frames.fuse().boxed())),
             content_type: Some("application/octet-stream"),
             timeout: YEAR,
-            ..self.change(Method::POST, path.build())
+            ..self.change(method, path)
         };
         let stalled = async {
             loop {
@@ -164,12 +178,12 @@ impl Client {
             }
         };
         let outcome = tokio::select! {
-            outcome = self.json(request) => outcome,
+            outcome = async { self.whole(self.send(request).await?, true, YEAR).await } => outcome,
             error = stalled => Err(error),
         };
         let is_complete = report.borrow().is_complete;
         match outcome {
-            // The node adds a file only when it has its end.
+            // The node adds a blob only when it has its end.
             Err(ClientError::NoAnswer { endpoint, source, .. }) if !is_complete => {
                 Err(ClientError::NotSent { endpoint, source })
             }

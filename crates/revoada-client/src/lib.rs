@@ -37,6 +37,7 @@ mod pinned;
 #[cfg(test)]
 mod pinned_file;
 pub mod pods;
+mod registry;
 mod rollout;
 mod snapshot;
 mod transport;

@@ -395,6 +395,8 @@ pub struct Allocation {
     pub desired_description: String,
     /// `pending`, `running`, `complete`, `failed`, `lost` or `unknown`.
     pub client_status: String,
+    /// Its tasks run and its checks pass now; only in lists. Nomad itself has no such field.
+    pub ready: Option<bool>,
     /// The id of its replacement; empty for none.
     pub next_allocation: String,
     /// The index at which it was placed.
@@ -538,6 +540,8 @@ pub struct NodeStub {
     pub id: String,
     /// A removed node and its replacement have the same one.
     pub name: String,
+    /// The IP address of its tasks' ports.
+    pub address: String,
     /// `ready`, `disconnected` or `down`.
     pub status: String,
     /// `eligible` if it takes new allocations.

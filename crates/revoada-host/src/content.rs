@@ -16,7 +16,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use axum::Router;
+use axum::extract::Request;
+use axum::routing::any;
+use axum::{Extension, Router};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use revoada_attest::NodeId;
@@ -30,6 +32,7 @@ use revoada_node::SubsystemContext;
 use revoada_node::subsystem::{LeaderRefusal, Subsystem, SubsystemRequest};
 use revoada_registry::{ImageRegistry, RegistrySettings};
 use revoada_store::HealthCheck;
+use revoada_store::access::AuthenticatedCaller;
 use revoada_store::admin::departure::{Departure, DepartureBlocker};
 use tokio_util::sync::CancellationToken;
 
@@ -166,11 +169,18 @@ impl Subsystem for NodeContent {
         "content"
     }
 
-    /// The routes for files, and for logins to the registry.
+    /// The routes for files, for logins to the registry, and the registry itself.
     fn routes(&self) -> Router {
         let port = self.address.map(|address| address.port());
         let login = login::routes(self.registry.engine_logins().clone(), port);
-        self.service.routes().merge(login)
+        let registry = self.registry.clone();
+        let answer = any(
+            move |Extension(caller): Extension<AuthenticatedCaller>, request: Request| async move {
+                Box::pin(registry.answer_caller(&caller, request)).await
+            },
+        );
+        let routes = self.service.routes().merge(login);
+        routes.route("/v2/", answer.clone()).route("/v2/{*rest}", answer)
     }
 
     fn protocols(&self) -> Vec<(NodeProtocol, ConnectionHandler)> {

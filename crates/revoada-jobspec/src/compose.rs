@@ -7,6 +7,7 @@
 //! group for the whole project, which could neither scale nor update a single service.
 
 mod backup;
+mod build;
 mod command;
 mod container;
 mod copies;
@@ -39,6 +40,7 @@ use revoada_scheduler::StringMap;
 use serde_json::Value;
 
 use crate::InvalidJob;
+pub use build::{BuildSettings, ComposeBuild, take_builds};
 use copies::BinaryFiles;
 use fields::{ComposeField, ComposeReport};
 pub use files::{ComposeEntry, ComposeFiles, ComposeFolder};

@@ -20,6 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use revoada_core::FeatureLevel;
 use revoada_core::go_syntax::SECOND_NS;
 use revoada_scheduler::limits::{VARIABLE_BYTES_MAX, VARIABLE_PATH_BYTES_MAX};
+use revoada_scheduler::rollout_rules::MONITOR_NS;
 use revoada_scheduler::{META_ORDERED_INIT, META_RESTART};
 use serde_json::{Value, json};
 
@@ -381,7 +382,7 @@ impl PodReader<'_> {
                 "spec.{key}.rollingUpdate.maxSurge has no effect: an old Pod stops before its replacement starts"
             ));
         }
-        let ready_ns = seconds_ns(&spec["minReadySeconds"], 0).max(SECOND_NS);
+        let ready_ns = seconds_ns(&spec["minReadySeconds"], MONITOR_NS / SECOND_NS).max(SECOND_NS);
         let deadline_ns = seconds_ns(&spec["progressDeadlineSeconds"], 600).max(ready_ns + SECOND_NS);
         if let Some(digest) = digest_of_annotations(self.metadata) {
             group["Meta"]["annotations_digest"] = digest.into();

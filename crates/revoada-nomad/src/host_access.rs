@@ -104,8 +104,17 @@ fn started_by(state: &WorkState, command: &WorkCommand) -> Vec<StartedJob> {
     match command {
         WorkCommand::Register(registration) => submitted(state, &registration.job),
         WorkCommand::Revert {
-            job, version: number, ..
-        } => version(job, *number).map_or_else(Vec::new, |old| submitted(state, &old.job)),
+            job,
+            version: number,
+            keeps_migrated,
+            ..
+        } => {
+            // The groups that are kept come from the newest version, and run again if that is stopped.
+            let newest = state.newest_version(job).filter(|_| *keeps_migrated);
+            let kept = newest.map(|newest| StartedJob::of(&newest.job, ""));
+            let old = version(job, *number).map_or_else(Vec::new, |old| submitted(state, &old.job));
+            old.into_iter().chain(kept).collect()
+        }
         // A failed deployment goes back to the last stable version, so either mark can choose one with host options.
         WorkCommand::SetStable {
             job,

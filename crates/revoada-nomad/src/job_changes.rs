@@ -68,13 +68,21 @@ pub(crate) async fn revert(call: &mut NomadCall, body: Body, id: &str) -> NomadA
     let job = call.authorize_update("revert", id).await?;
     let mut fields = call.fields_about(&job, body).await?;
     let version = fields.number("JobVersion")?.unwrap_or(0);
+    // Nomad itself has no such field.
+    let keeps_migrated = fields.flag("KeepMigrated")?;
     let command = WorkCommand::Revert {
         job,
         version,
         enforce_prior_version: fields.number("EnforcePriorVersion")?,
+        keeps_migrated,
         author: call.author(),
     };
-    call.execute_as_registration(command).await
+    let outcome = call.execute(command).await?;
+    let mut answer = registration_fields(&outcome);
+    if keeps_migrated {
+        answer["KeptGroups"] = outcome.kept_groups.clone().into();
+    }
+    call.written(&outcome, answer)
 }
 
 pub(crate) async fn set_stable(call: &mut NomadCall, body: Body, id: &str) -> NomadAnswer {

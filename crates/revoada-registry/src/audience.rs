@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use revoada_content::{ImageDigest, ImageReference, NeededImage};
+use revoada_store::access::AuthenticatedCaller;
 use tokio::time::Instant;
 
 use crate::limits::{SERVED_TAG_KEPT_FOR, SERVED_TAGS_MAX};
@@ -15,6 +16,8 @@ use crate::{RegistryCode, RegistryError};
 pub(crate) enum RegistryAudience<'a> {
     /// A client on this node's loopback, at this address.
     Local(&'a Arc<str>),
+    /// A user whom the native API has authenticated.
+    Caller(&'a AuthenticatedCaller),
     /// An untrusted node.
     Work(UntrustedWork<'a>),
 }

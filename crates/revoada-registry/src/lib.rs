@@ -5,6 +5,7 @@
 
 #![warn(clippy::unwrap_used)]
 
+mod api_callers;
 mod audience;
 mod body;
 mod engine_login;

@@ -21,6 +21,8 @@ pub const MANIFEST_PUSHES_MAX: usize = 16;
 pub const MANIFEST_TURN_WAIT_MAX: Duration = Duration::from_secs(10);
 /// The most parts of a manifest that are looked up at once.
 pub const LOOKUPS_AT_ONCE_MAX: usize = 16;
+/// The most repositories in which a mount without `from` looks for its blob.
+pub const MOUNT_SOURCES_MAX: usize = 256;
 
 /// The most unfinished uploads on a node.
 pub const UPLOADS_MAX: usize = 128;

@@ -18,6 +18,8 @@ use crate::{RegistryCode, RegistryError};
 
 const FILTERS_APPLIED: HeaderName = HeaderName::from_static("oci-filters-applied");
 
+type NameFilter<'a> = &'a (dyn Fn(&str) -> bool + Sync);
+
 /// The page of names that a request asks for.
 struct WantedPage<'a> {
     after: &'a str,
@@ -65,20 +67,37 @@ impl RegistryState {
     }
 
     /// Answers `/v2/_catalog`. It leaves out the mirrored repositories, whose very names may need credentials.
-    pub async fn list_repositories(&self, call: &RegistryCall) -> RegistryAnswer {
+    pub async fn list_repositories(&self, call: &RegistryCall, is_visible: NameFilter<'_>) -> RegistryAnswer {
         let page = WantedPage::parse(call)?;
-        let (mut names, mut after) = (Vec::new(), page.after.to_owned());
-        while names.len() <= page.count {
-            let found = self.content.repositories(&after, page.count + 1).await?;
-            names.extend(found.iter().filter(|name| self.is_own(name)).cloned());
-            let Some(last) = found.get(page.count) else { break };
+        let names = self.own_repositories(page.after, page.count + 1, is_visible).await?;
+        Ok(page.reply("/v2/_catalog", json!({}), "repositories", names))
+    }
+
+    /// Returns the first `count` of the cluster's own repositories after a name that pass a filter.
+    pub async fn own_repositories(
+        &self,
+        after: &str,
+        count: usize,
+        is_visible: NameFilter<'_>,
+    ) -> Result<Vec<String>, RegistryError> {
+        let (mut names, mut after) = (Vec::new(), after.to_owned());
+        while names.len() < count {
+            let found = self.content.repositories(&after, count).await?;
+            names.extend(
+                found
+                    .iter()
+                    .filter(|name| self.is_own(name) && is_visible(name))
+                    .cloned(),
+            );
+            let Some(last) = found.get(count - 1) else { break };
             after = match last.split_once('/') {
                 // All names of that upstream registry sort before this one.
                 Some((registry, _)) if !self.is_own(last) => format!("{registry}/~"),
                 _ => last.clone(),
             };
         }
-        Ok(page.reply("/v2/_catalog", json!({}), "repositories", names))
+        names.truncate(count);
+        Ok(names)
     }
 
     pub async fn list_referrers(&self, call: &RegistryCall, name: &str, digest: ImageDigest) -> RegistryAnswer {

@@ -108,6 +108,7 @@ impl RegistryState {
     async fn log_in(&self, audience: RegistryAudience<'_>, login: &ClientLogin) -> Result<(), RegistryError> {
         let may_be_upstreams = !self.content.strategy().upstreams.is_empty() && !login.has_cluster_form();
         match audience {
+            RegistryAudience::Caller(_) => Ok(()),
             RegistryAudience::Work(_) if may_be_upstreams => Ok(()),
             RegistryAudience::Work(work) => Err(work.refusal("does not accept cluster logins")),
             RegistryAudience::Local(client) => {
@@ -137,7 +138,16 @@ impl RegistryState {
     }
 
     /// Returns the user of a request that changes something.
-    pub async fn writer(&self, client: &Arc<str>, call: &RegistryCall) -> Result<AuthenticatedCaller, RegistryError> {
+    pub async fn writer(
+        &self,
+        audience: RegistryAudience<'_>,
+        call: &RegistryCall,
+    ) -> Result<AuthenticatedCaller, RegistryError> {
+        let client = match audience {
+            RegistryAudience::Local(client) => client,
+            RegistryAudience::Caller(caller) => return Ok(caller.clone()),
+            RegistryAudience::Work(work) => return Err(work.refusal("serves only pulls")),
+        };
         if let Some(login) = ClientLogin::of(call) {
             return self.authenticate(client, &login).await;
         }
@@ -179,15 +189,20 @@ impl RegistryState {
     }
 }
 
-/// Returns an error unless the caller may do this in a repository now.
-pub async fn require(caller: &AuthenticatedCaller, verb: AccessVerb, repository: &str) -> Result<(), RegistryError> {
-    let request = AccessRequest {
+/// Asks for a verb on the images of a repository, whose namespace is the first component of its name.
+pub fn on_repository(verb: AccessVerb, repository: &str) -> AccessRequest<'_> {
+    AccessRequest {
         verb,
         group: GROUP,
         resource: IMAGES,
         namespace: repository.split_once('/').map_or("default", |(first, _)| first),
         name: repository,
-    };
+    }
+}
+
+/// Returns an error unless the caller may do this in a repository now.
+pub async fn require(caller: &AuthenticatedCaller, verb: AccessVerb, repository: &str) -> Result<(), RegistryError> {
+    let request = on_repository(verb, repository);
     Ok(Box::pin(caller.require(&request)).await.map_err(ContentError::from)?)
 }
 

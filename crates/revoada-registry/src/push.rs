@@ -5,8 +5,6 @@
 
 mod blobs;
 
-use std::sync::Arc;
-
 use axum::body::Body;
 use axum::http::{HeaderName, Method, StatusCode, header};
 use bytes::Bytes;
@@ -16,6 +14,7 @@ use revoada_core::access::AccessVerb;
 use revoada_store::access::AuthenticatedCaller;
 use tokio::time::timeout;
 
+use crate::audience::RegistryAudience;
 use crate::body::PacedBody;
 use crate::limits::{LOOKUPS_AT_ONCE_MAX, MANIFEST_TURN_WAIT_MAX};
 use crate::manifest::{self, MANIFEST_BYTES_MAX, ManifestPart, ParsedManifest};
@@ -30,6 +29,7 @@ const OCI_SUBJECT: HeaderName = HeaderName::from_static("oci-subject");
 /// A request of a user to change one of the cluster's own repositories.
 struct RepositoryWrite<'a> {
     registry: &'a RegistryState,
+    audience: RegistryAudience<'a>,
     caller: &'a AuthenticatedCaller,
     call: &'a RegistryCall,
     name: &'a str,
@@ -39,13 +39,13 @@ impl RegistryState {
     /// Answers a request that needs a login.
     pub async fn write(
         &self,
-        client: &Arc<str>,
+        audience: RegistryAudience<'_>,
         call: &RegistryCall,
         name: &str,
         route: RepositoryRoute<'_>,
         body: &mut PacedBody,
     ) -> RegistryAnswer {
-        let caller = self.writer(client, call).await?;
+        let caller = self.writer(audience, call).await?;
         let is_upload = matches!(route, RepositoryRoute::NewUpload | RepositoryRoute::Upload(_));
         let (permission, verb) = match call.method() == Method::DELETE && !is_upload {
             true => (AccessVerb::Delete, "delete"),
@@ -67,6 +67,7 @@ impl RegistryState {
         }
         let write = RepositoryWrite {
             registry: self,
+            audience,
             caller: &caller,
             call,
             name,

@@ -9,7 +9,7 @@ use axum::extract::Request;
 use axum::http::{Method, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use revoada_content::{ContentService, NeededImage};
-use revoada_store::access::AccessControl;
+use revoada_store::access::{AccessControl, AuthenticatedCaller};
 use revoada_store::audit::AuditTrail;
 use tokio::sync::Semaphore;
 
@@ -71,6 +71,11 @@ impl ImageRegistry {
         self.0.answer(RegistryAudience::Local(&client), request).await
     }
 
+    /// Answers a user of the native API, whom its listener has authenticated.
+    pub async fn answer_caller(&self, caller: &AuthenticatedCaller, request: Request) -> Response {
+        self.0.answer(RegistryAudience::Caller(caller), request).await
+    }
+
     /// Answers a request that the untrusted node `node` has passed on from its own loopback: pulls of `images` and of their
     /// parts, and nothing else. No token of the cluster counts. All paths of the protocol begin with `/v2`.
     pub async fn answer_for_work(&self, node: &str, images: &[NeededImage], request: Request) -> Response {
@@ -83,13 +88,18 @@ impl RegistryState {
     async fn answer(&self, audience: RegistryAudience<'_>, request: Request) -> Response {
         let (head, body) = request.into_parts();
         let (call, mut body) = (RegistryCall::new(head), PacedBody::new(body));
-        let answer = Box::pin(self.dispatch(audience, &call, &mut body)).await;
+        let answer = match audience {
+            RegistryAudience::Caller(caller) => Box::pin(self.answer_api(caller, &call, &mut body)).await,
+            _ => Box::pin(self.dispatch(audience, &call, &mut body)).await,
+        };
         // Reading would ask a client that waits for `100 Continue` to send.
         if call.header(header::EXPECT).is_none() {
             body.linger();
         }
         let mut response = answer.into_response();
-        login::add_challenge(&mut response, &call);
+        if !matches!(audience, RegistryAudience::Caller(_)) {
+            login::add_challenge(&mut response, &call);
+        }
         add_common_headers(&mut response);
         response
     }
@@ -108,8 +118,8 @@ impl RegistryState {
             _ if !call.reads() => Err(call.wrong_method()),
             (RegistryRoute::Ping, _) => self.ping(audience, call).await,
             (RegistryRoute::Token, _) => self.issue_token(audience, call).await,
-            (RegistryRoute::Catalog, RegistryAudience::Local(_)) => self.list_repositories(call).await,
             (RegistryRoute::Catalog, RegistryAudience::Work(work)) => Err(work.refusal("lists no repositories")),
+            (RegistryRoute::Catalog, _) => self.list_repositories(call, &|_| true).await,
         }
     }
 
@@ -135,10 +145,9 @@ impl RegistryState {
             };
             return Box::pin(self.pull(audience, call, &repository, route)).await;
         }
-        let client = match audience {
-            RegistryAudience::Local(client) => client,
-            RegistryAudience::Work(work) => return Err(work.refusal("serves only pulls")),
-        };
+        if let RegistryAudience::Work(work) = audience {
+            return Err(work.refusal("serves only pulls"));
+        }
         if let Some(mirrored) = mirrored {
             return Err(not_mirrored(&mirrored, call, &route));
         }
@@ -147,7 +156,7 @@ impl RegistryState {
             (&Method::GET | &Method::HEAD, RepositoryRoute::Referrers(digest)) => {
                 self.list_referrers(call, name, digest).await
             }
-            (_, route) => Box::pin(self.write(client, call, name, route, body)).await,
+            (_, route) => Box::pin(self.write(audience, call, name, route, body)).await,
         }
     }
 }

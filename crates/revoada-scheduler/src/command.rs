@@ -31,6 +31,8 @@ pub enum WorkCommand {
         version: u64,
         /// The version that has to be the newest.
         enforce_prior_version: Option<u64>,
+        /// The groups whose newer version may have migrated their data stay as they are, unless they have `auto_revert`.
+        keeps_migrated: bool,
         /// The user.
         author: String,
     },
@@ -242,6 +244,8 @@ pub struct WorkOutcome {
     pub job_modify_index: u64,
     /// The version to which a failed deployment went back.
     pub reverted_to: Option<u64>,
+    /// The groups that did not go back, because their newer version may have migrated their data.
+    pub kept_groups: Vec<String>,
     /// The data that was given up.
     pub released: Vec<super::DataClaim>,
 }

@@ -17,6 +17,7 @@ pub mod limits;
 mod pods;
 mod recorded_image;
 mod records;
+pub mod rollout_rules;
 mod scheduler;
 mod spec;
 mod state;

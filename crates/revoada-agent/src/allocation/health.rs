@@ -1,15 +1,24 @@
 //! The verdict on an allocation for a deployment or a drain: healthy once it has worked without a break for long
 //! enough.
+//!
+//! On a busy machine an engine reports the exit of a container seconds late. So the driver has to confirm, after that time, that
+//! each task is still alive. Rejected: a longer time, which only needs a busier machine.
 
 use std::time::Duration;
 
-use revoada_scheduler::{AllocationHealth, TaskPhase, WorkId};
+use revoada_scheduler::rollout_rules::{MONITOR_NS, START_LIMIT_NS, check_patience_ns, crashes_max};
+use revoada_scheduler::{AllocationHealth, JobType, TaskPhase, WorkId};
 use tokio::time::Instant;
 
 use super::board::AllocationBoard;
 use super::events::{duration_text, event};
 use super::lifecycle::{LifecycleRole, is_sidecar};
+use crate::checks::{CheckResult, CheckStatus};
 use crate::clock::unix_time_ns;
+use crate::driver::RunningTask;
+
+/// The pause before a driver is asked again about a task that it has not confirmed.
+const CONFIRMATION_PAUSE: Duration = Duration::from_millis(500);
 
 /// The conditions of a verdict.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,6 +27,10 @@ struct HealthRule {
     needs_checks: bool,
     min_healthy_time: Duration,
     healthy_deadline: Duration,
+    /// The number of restarts that make it unhealthy before the deadline.
+    crashes_max: Option<u64>,
+    /// The time for which its checks may fail before the deadline.
+    check_patience: Option<Duration>,
 }
 
 impl HealthRule {
@@ -25,19 +38,21 @@ impl HealthRule {
     fn of(board: &AllocationBoard) -> Option<Self> {
         let (allocation, group) = (&board.context.allocation, &board.context.group);
         let judged = board.progress.health.as_ref().map(|health| health.deployment);
-        let (kind, min_healthy_time, healthy_deadline) = if allocation.deployment.is_some() {
+        let (job, is_replacement) = (&board.context.version.job, allocation.previous.is_some());
+        let is_global = job.is_from_compose() && job.kind == JobType::System;
+        let fails_early = is_global || (job.is_from_compose() && allocation.deployment.is_some());
+        let (kind, min_healthy_time, healthy_deadline) = if is_global {
+            (judged.is_none() && is_replacement).then_some(("checks", MONITOR_NS, START_LIMIT_NS))?
+        } else if allocation.deployment.is_some() {
             let update = group
                 .update
                 .as_ref()
                 .filter(|_| judged != Some(allocation.deployment))?;
-            (&update.health_check, update.min_healthy_time, update.healthy_deadline)
+            (&*update.health_check, update.min_healthy_time, update.healthy_deadline)
         } else {
-            let migrate = group
-                .migrate
-                .as_ref()
-                .filter(|_| judged.is_none() && allocation.previous.is_some())?;
+            let migrate = group.migrate.as_ref().filter(|_| judged.is_none() && is_replacement)?;
             (
-                &migrate.health_check,
+                &*migrate.health_check,
                 migrate.min_healthy_time,
                 migrate.healthy_deadline,
             )
@@ -51,6 +66,10 @@ impl HealthRule {
             } else {
                 healthy_deadline
             }),
+            crashes_max: fails_early.then(|| crashes_max(!is_replacement)),
+            check_patience: check_patience_ns(group)
+                .filter(|_| fails_early)
+                .map(Duration::from_nanos),
         })
     }
 }
@@ -66,13 +85,35 @@ fn tasks_work(board: &AllocationBoard) -> bool {
         })
 }
 
+/// Returns a check that decides about a deployment, and has failed.
+fn failed_check(board: &AllocationBoard) -> Option<&CheckResult> {
+    let mut results = board.services.results.iter();
+    results.find(|result| !result.is_ignored && matches!(result.status, CheckStatus::Failure | CheckStatus::Warning))
+}
+
+/// Returns the tasks that are marked as running; none if this agent has not found one of them yet.
+pub(super) fn tasks_to_confirm(board: &AllocationBoard) -> Option<Vec<RunningTask>> {
+    let running = board
+        .tasks()
+        .filter(|task| task.stored.state.phase == TaskPhase::Running);
+    running
+        .map(|task| board.live.get(&task.spec.name)?.running.clone())
+        .collect()
+}
+
 /// The watch over one allocation.
 #[derive(Debug, Default)]
 pub(super) struct HealthWatch {
     /// The rule, and the time since which it applies.
     rule: Option<(HealthRule, Instant)>,
+    /// The number of restarts of all tasks at that time.
+    earlier_restarts: u64,
     /// The number of restarts of all tasks, and the time since which the allocation works with that number.
     working: Option<(u64, Instant)>,
+    /// The time since which its tasks run and a check fails.
+    failing_since: Option<Instant>,
+    /// The last time at which its tasks are known to have been alive.
+    confirmed: Option<Instant>,
 }
 
 impl HealthWatch {
@@ -82,31 +123,25 @@ impl HealthWatch {
             *self = Self::default();
             return false;
         };
-        if self.rule.is_none_or(|(known, _)| known != rule) {
-            (self.rule, self.working) = (Some((rule, now)), None);
-        }
         let restarts = board.tasks().map(|task| u64::from(task.stored.state.restarts)).sum();
+        if self.rule.is_none_or(|(known, _)| known != rule) {
+            *self = Self {
+                rule: Some((rule, now)),
+                earlier_restarts: restarts,
+                ..Self::default()
+            };
+        }
         let works = tasks_work(board) && (board.checks_pass() || !rule.needs_checks);
         let unbroken = self.working.filter(|(known, _)| *known == restarts);
         self.working = works.then(|| unbroken.unwrap_or((restarts, now)));
-        let has_lasted = self
-            .working
-            .is_some_and(|(_, since)| now >= since + rule.min_healthy_time);
+        let is_failing = tasks_work(board) && !works && failed_check(board).is_some();
+        self.failing_since = is_failing.then(|| self.failing_since.unwrap_or(now));
+        let has_lasted = self.healthy_at().is_some_and(|time| self.confirmed >= Some(time));
         let healthy = !board.has_failed() && (has_lasted || board.is_dead());
         if !healthy && !board.has_failed() {
-            if self.next_check().is_some_and(|time| now < time) {
+            let Some(message) = self.reason_to_give_up(board, restarts, now) else {
                 return false;
-            }
-            let subject = if tasks_work(board) && !works {
-                "Checks not passing"
-            } else {
-                "Task not running"
             };
-            let (least, deadline) = (
-                duration_text(rule.min_healthy_time),
-                duration_text(rule.healthy_deadline),
-            );
-            let message = format!("{subject} for min_healthy_time of {least} by healthy_deadline of {deadline}");
             board.note_all(&event("Alloc Unhealthy", &message));
         }
         board.progress.health = Some(AllocationHealth {
@@ -118,10 +153,64 @@ impl HealthWatch {
         true
     }
 
+    /// Returns the reason why an allocation that is not healthy yet is unhealthy now.
+    fn reason_to_give_up(&self, board: &AllocationBoard, restarts: u64, now: Instant) -> Option<String> {
+        let (rule, since) = self.rule?;
+        let crashes = restarts.saturating_sub(self.earlier_restarts);
+        if rule.crashes_max.is_some_and(|most| crashes >= most) {
+            return Some(format!("Restarted {crashes} times without becoming healthy"));
+        }
+        if self.check_fails_at().is_some_and(|time| now >= time) {
+            let output = failed_check(board).map_or("", |check| check.output.trim());
+            let colon = if output.is_empty() { "" } else { ": " };
+            let patience = duration_text(rule.check_patience?);
+            return Some(format!("The health check has failed for {patience}{colon}{output}"));
+        }
+        let subject = if tasks_work(board) && self.working.is_none() {
+            "Checks not passing"
+        } else {
+            "Task not running"
+        };
+        (now >= since + rule.healthy_deadline).then(|| {
+            let [least, deadline] = [rule.min_healthy_time, rule.healthy_deadline].map(duration_text);
+            format!("{subject} for min_healthy_time of {least} by healthy_deadline of {deadline}")
+        })
+    }
+
+    fn healthy_at(&self) -> Option<Instant> {
+        Some(self.working?.1 + self.rule?.0.min_healthy_time)
+    }
+
+    fn check_fails_at(&self) -> Option<Instant> {
+        Some(self.failing_since? + self.rule?.0.check_patience?)
+    }
+
+    /// Returns true if the allocation is healthy as soon as [`Self::confirm`] finds its tasks alive.
+    pub fn awaits_confirmation(&self, now: Instant) -> bool {
+        self.healthy_at().is_some_and(|time| now >= time)
+    }
+
+    /// Asks the drivers about the result of [`tasks_to_confirm`]. It pauses if a task is not alive. Cancel safe.
+    pub async fn confirm(&mut self, tasks: Option<Vec<RunningTask>>) {
+        let (asked, mut are_alive) = (Instant::now(), tasks.is_some());
+        for task in tasks.unwrap_or_default() {
+            are_alive = are_alive && task.driver.is_alive(&task).await;
+        }
+        if are_alive {
+            self.confirmed = Some(asked);
+        } else {
+            tokio::time::sleep(CONFIRMATION_PAUSE).await;
+        }
+    }
+
     /// Returns the time at which a verdict is due if nothing changes.
     pub fn next_check(&self) -> Option<Instant> {
         let (rule, since) = self.rule?;
-        let healthy = self.working.map(|(_, since)| since + rule.min_healthy_time);
-        healthy.into_iter().chain([since + rule.healthy_deadline]).min()
+        let times = [
+            self.healthy_at(),
+            self.check_fails_at(),
+            Some(since + rule.healthy_deadline),
+        ];
+        times.into_iter().flatten().min()
     }
 }

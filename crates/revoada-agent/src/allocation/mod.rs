@@ -36,7 +36,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use board::{AllocationBoard, AllocationEnding};
-use health::HealthWatch;
+use health::{HealthWatch, tasks_to_confirm};
 pub(crate) use shared::AgentShared;
 use store::AllocationFiles;
 pub(crate) use store::StoredAllocation;
@@ -358,6 +358,14 @@ impl AllocationRunner {
                     .filter(|end| now < *end);
                 health.check(board, Instant::now()) || board.progress.ending != before
             });
+            if health.awaits_confirmation(Instant::now()) {
+                let tasks = tasks_to_confirm(&self.board.borrow());
+                tokio::select! {
+                    () = health.confirm(tasks) => {}
+                    () = sleep_until_ms(lease_end_ms) => {}
+                }
+                continue;
+            }
             let verdict = health.next_check();
             tokio::select! {
                 _ = changes.changed() => {}

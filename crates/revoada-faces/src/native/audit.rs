@@ -110,6 +110,8 @@ impl AuditedRequest {
         let (when, verb, kind, name) = match (reads, first, second, third) {
             (_, "resources" | "kinds" | "watch" | "frames", ..) => return None,
             _ if path == "/metrics" => return None,
+            // The registry records its requests itself.
+            _ if path.starts_with("/v2/") => return None,
             (_, "kubernetes", "kubeconfig" | "user-kubeconfig", _) => {
                 (Always, "create", "Kubeconfig", uri.query().unwrap_or_default())
             }

@@ -50,7 +50,7 @@ pub const UNSUPPORTED: &str = "cgroup credential_spec device_cgroup_rules extern
     post_start pre_start pre_stop provider use_api_socket volumes_from";
 /// The defaults of the specification.
 const STOP_GRACE_NS: u64 = 10 * SECOND_NS;
-const CHECK_INTERVAL_NS: u64 = 30 * SECOND_NS;
+pub const CHECK_INTERVAL_NS: u64 = 30 * SECOND_NS;
 const CHECK_TIMEOUT_NS: u64 = 30 * SECOND_NS;
 /// The longest name of a job's service (RFC 1123).
 const SERVICE_NAME_BYTES_MAX: usize = 63;
@@ -141,7 +141,7 @@ fn plain_options(service: &ComposeSection<'_>) -> Map<String, Value> {
 }
 
 /// Returns `HOST:ADDRESS` for each entry.
-fn extra_hosts(hosts: &ComposeField<'_>) -> Vec<String> {
+pub fn extra_hosts(hosts: &ComposeField<'_>) -> Vec<String> {
     let entry = |host: &str, address: &str| format!("{host}:{}", without_brackets(address));
     let mut entries = Vec::new();
     if hosts.value.is_object() {
@@ -162,9 +162,9 @@ fn extra_hosts(hosts: &ComposeField<'_>) -> Vec<String> {
 fn add_image(service: &ComposeSection<'_>, config: &mut Map<String, Value>) {
     let (image, build) = (service.get("image"), service.get("build"));
     if build.is_set() && !image.is_set() {
-        return build.refuse("is not supported: build and push the image, and name it in `image`");
+        return build.refuse("is not supported here: `revoada deploy` builds the image and pushes it");
     }
-    service.ignore("build", ": nodes pull the image");
+    service.ignore("build", ": nodes pull the image, and only `revoada deploy` builds it");
     config.insert("image".into(), image.required().map(literal).into());
     match service.get("pull_policy").text() {
         None | Some("missing" | "if_not_present") => {}

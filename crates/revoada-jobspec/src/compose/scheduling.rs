@@ -5,8 +5,11 @@
 
 use revoada_core::go_syntax::SECOND_NS;
 use revoada_scheduler::META_RESTART;
+use revoada_scheduler::limits::JOB_ALLOCATIONS_MAX;
+use revoada_scheduler::rollout_rules::{CHECK_RETRIES, MONITOR_NS, START_LIMIT_NS};
 use serde_json::{Value, json};
 
+use super::container::CHECK_INTERVAL_NS;
 use super::fields::{ComposeField, ComposeSection};
 
 /// The reservations of a service that states none.
@@ -26,10 +29,8 @@ const RESTART_INTERVAL_NS: u64 = 60 * SECOND_NS;
 const RESTART_DELAY_NS: u64 = 2 * SECOND_NS;
 /// The interval in which a limited number of restarts counts.
 const ATTEMPTS_INTERVAL_NS: u64 = 24 * 3_600 * SECOND_NS;
-/// Time for which a service has to run before it is healthy.
+/// Time for which a service that a drain has moved has to run before it is healthy.
 const HEALTHY_AFTER_NS: u64 = SECOND_NS;
-/// Time for pulling images and for dependencies, beyond the time that a healthcheck allows.
-const START_LIMIT_NS: u64 = 15 * 60 * SECOND_NS;
 
 /// The facts about a service that are not in its own keys.
 #[derive(Clone, Copy)]
@@ -237,17 +238,28 @@ fn add_restarts(
 fn update(service: &ComposeSection<'_>, config: &ComposeSection<'_>) -> Value {
     config.ignore("delay max_failure_ratio order", "");
     let check = service.get("healthcheck");
-    let attempts = u64::from(check.child("retries").count().unwrap_or_default().min(u16::MAX.into()));
-    let duration = |key| check.child(key).duration_ns().unwrap_or_default();
-    let allowed = duration("start_period").saturating_add(duration("interval").saturating_mul(attempts));
-    let healthy_after = config.get("monitor").duration_ns().unwrap_or(HEALTHY_AFTER_NS);
+    let attempts = check.child("retries").count().filter(|count| *count > 0);
+    let attempts = u64::from(attempts.unwrap_or(CHECK_RETRIES).min(u16::MAX.into()));
+    // As in Docker, 0 stands for the default.
+    let duration = |field: ComposeField<'_>| field.duration_ns().filter(|given| *given > 0);
+    let interval = duration(check.child("interval")).or(check.is_set().then_some(CHECK_INTERVAL_NS));
+    let retrying = interval.unwrap_or_default().saturating_mul(attempts);
+    let allowed = duration(check.child("start_period"))
+        .unwrap_or_default()
+        .saturating_add(retrying);
+    let healthy_after = duration(config.get("monitor")).unwrap_or(MONITOR_NS);
+    let at_once = match config.get("parallelism").count().unwrap_or(1) {
+        // Nomad's 0 would also do without a deployment.
+        0 => JOB_ALLOCATIONS_MAX,
+        count => count,
+    };
     let deadline = START_LIMIT_NS + healthy_after + allowed.min(ATTEMPTS_INTERVAL_NS);
     let action = config.get("failure_action");
     if !matches!(action.text(), None | Some("rollback" | "pause")) {
         action.warn("has no effect: a failed update stops");
     }
     json!({
-        "MaxParallel": config.get("parallelism").count().unwrap_or(1),
+        "MaxParallel": at_once,
         "MinHealthyTime": healthy_after,
         "HealthyDeadline": deadline,
         "ProgressDeadline": deadline + RESTART_INTERVAL_NS,

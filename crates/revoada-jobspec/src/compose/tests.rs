@@ -6,6 +6,8 @@ mod values;
 use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 
+use revoada_core::go_syntax::SECOND_NS;
+use revoada_scheduler::rollout_rules::check_patience_ns;
 use revoada_scheduler::{JobDocument, JobType, META_ALIASES, META_DEPENDS_ON, META_RESTART, TaskSpec};
 use serde_json::json;
 
@@ -374,6 +376,30 @@ fn every_key_that_reaches_the_host_needs_host_access() {
         ),
         (1536, "SIGQUIT")
     );
+}
+
+#[test]
+fn an_update_watches_as_long_as_swarm_and_allows_a_check_its_retries() {
+    let rules = |service: &str| {
+        let admitted = ComposeProject::new(&[], &[]).admit(&format!("services: {{a: {{image: a, {service}}}}}"));
+        let group = admitted.job.group("a").unwrap();
+        let (update, patience) = (group.update.clone().unwrap(), check_patience_ns(group).unwrap());
+        (
+            update.min_healthy_time / SECOND_NS,
+            patience / SECOND_NS,
+            update.max_parallel > 1,
+        )
+    };
+    assert_eq!(rules("healthcheck: {test: a}"), (5, 95, false));
+    assert_eq!(
+        rules("healthcheck: {test: a, start_period: 1m, interval: 2s, retries: 10}"),
+        (5, 85, false)
+    );
+    assert_eq!(
+        rules("deploy: {update_config: {monitor: 0s, parallelism: 0}}"),
+        (5, 5, true)
+    );
+    assert_eq!(rules("deploy: {update_config: {monitor: 2s}}"), (2, 2, false));
 }
 
 #[test]

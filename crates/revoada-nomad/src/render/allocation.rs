@@ -164,7 +164,9 @@ fn job_type(state: &WorkState, allocation: &Allocation) -> Value {
 }
 
 pub(crate) fn allocation_stub(state: &WorkState, allocation: &Allocation, parts: AllocationParts) -> Value {
-    let mut more = object! { JobType: job_type(state, allocation), JobVersion: allocation.job_version };
+    let mut more = object! {
+        JobType: job_type(state, allocation), JobVersion: allocation.job_version, Ready: allocation.state.ready,
+    };
     if parts.resources {
         more["AllocatedResources"] = allocated_resources(allocation, group_of(state, allocation));
     }

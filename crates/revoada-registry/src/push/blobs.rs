@@ -1,7 +1,7 @@
 //! The requests that bring a blob: in one piece, in chunks, or by a mount from another repository.
 //!
-//! A mount needs the name of its source. Rejected: finding a blob by its digest alone, which would hand out the layers of
-//! mirrored images without their credentials.
+//! A mount takes its blob from one of the cluster's own repositories. Rejected: finding a blob by its digest alone, which would
+//! hand out the layers of mirrored images without their credentials.
 
 use axum::body::Body;
 use axum::http::{HeaderName, Method, StatusCode, header};
@@ -10,6 +10,7 @@ use revoada_content::{BlobInfo, BlobWriter, ContentError, ImageDigest};
 use revoada_core::access::{AccessVerb, OPERATOR};
 
 use super::RepositoryWrite;
+use crate::audience::RegistryAudience;
 use crate::body::PacedBody;
 use crate::reply::{RegistryAnswer, reply, set_header};
 use crate::route::is_repository_name;
@@ -60,10 +61,14 @@ impl RepositoryWrite<'_> {
         self.commit(writer?, digest).await
     }
 
-    /// Returns the blob that the request mounts. Everybody may pull the cluster's own repositories, and only those count.
+    /// Returns the blob that the request mounts. On loopback, everybody may pull the cluster's own repositories.
     async fn mountable(&self) -> Result<Option<BlobInfo>, RegistryError> {
         let digest = self.call.parameter("mount").and_then(|text| text.parse().ok());
         let source = self.call.parameter("from");
+        if let (RegistryAudience::Caller(caller), Some(digest)) = (self.audience, digest) {
+            let source = source.filter(|name| is_repository_name(name));
+            return Box::pin(self.registry.find_readable(caller, source, digest)).await;
+        }
         match (
             digest,
             source.filter(|name| is_repository_name(name) && self.registry.is_own(name)),

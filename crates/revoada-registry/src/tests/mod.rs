@@ -1,5 +1,6 @@
 //! The protocol, on the content of a cluster of one node.
 
+mod api_callers;
 mod images;
 mod logins;
 mod uploads;

@@ -25,9 +25,10 @@ impl WorkState {
                 job,
                 version,
                 enforce_prior_version,
+                keeps_migrated,
                 author,
             } => {
-                return self.revert(&job, version, enforce_prior_version, author);
+                return self.revert(&job, version, enforce_prior_version, keeps_migrated, author);
             }
             WorkCommand::SetStable { job, version, stable } => {
                 self.set_stable(&*self.version_for(&job, version)?, stable);

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use super::evaluations::EvaluationCause;
 use super::job_pass::JobPass;
+use crate::rollout_rules::{EXCEPT, ROLLING_BACK};
 use crate::{
     Allocation, AllocationHealth, ClientStatus, DeploymentStatus, DesiredStatus, GroupDeployment, JobDeployment,
     JobRecord, JobType, JobVersion, NamespacedName, TaskGroup, WorkId, WorkOutcome, WorkRefused, WorkState,
@@ -239,10 +240,16 @@ impl WorkState {
     /// Fails a deployment. With `reverts`, it submits the newest stable version again.
     fn fail_deployment(&mut self, mut deployment: JobDeployment, reason: &str, reverts: bool) -> WorkOutcome {
         let job = deployment.job.clone();
-        let stable = self
-            .versions_of(&job)
-            .rfind(|version| version.stable && !version.stop)
-            .cloned();
+        let stable = self.versions_of(&job).rfind(|version| version.stable && !version.stop);
+        let is_compose = self
+            .newest_version(&job)
+            .is_some_and(|newest| newest.job.is_from_compose());
+        let stable = stable.map(|stable| self.fallback(stable, is_compose));
+        let kept = stable.as_ref().map(|stable| stable.kept_groups.join(", "));
+        let exception = kept
+            .filter(|kept| !kept.is_empty())
+            .map(|kept| format!("{EXCEPT}{kept}"));
+        let (stable, exception) = (stable.map(|stable| stable.version), exception.unwrap_or_default());
         let is_same = |stable: &JobVersion| self.newest_version(&job).is_some_and(|newest| newest.job == stable.job);
         deployment.status = DeploymentStatus::Failed;
         deployment.description = match &stable {
@@ -252,14 +259,14 @@ impl WorkState {
                 "{reason} - not rolling back to stable job version {} as current job has same specification",
                 stable.version
             ),
-            Some(stable) => format!("{reason} - rolling back to job version {}", stable.version),
+            Some(stable) => format!("{reason}{ROLLING_BACK}{}{exception}", stable.version),
         };
         let target = stable.filter(|stable| reverts && !is_same(stable));
         self.write_deployment(deployment);
         if let Some(target) = &target {
             self.submit(JobVersion {
                 author: String::new(),
-                ..(**target).clone()
+                ..target.clone()
             });
         }
         WorkOutcome {
@@ -373,7 +380,7 @@ impl JobPass<'_> {
         count_allocations(&mut deployment, allocations, self.state.now_ns());
         if deployment.status == DeploymentStatus::Running && !self.is_cut_short {
             self.restart_unobserved_deadlines(&mut deployment);
-            if let Some((reason, reverts)) = self.failure_of(&deployment) {
+            if let Some((reason, reverts)) = self.failure_of(&deployment, allocations) {
                 self.state.fail_deployment(deployment, reason, reverts);
                 return;
             }
@@ -402,13 +409,22 @@ impl JobPass<'_> {
     }
 
     /// Returns the reason why a deployment has failed, and true if it reverts. Sets the timer for its deadlines.
-    fn failure_of(&mut self, deployment: &JobDeployment) -> Option<(&'static str, bool)> {
+    fn failure_of(
+        &mut self,
+        deployment: &JobDeployment,
+        allocations: &[Arc<Allocation>],
+    ) -> Option<(&'static str, bool)> {
+        if self.has_failed_prerequisite(deployment, allocations) {
+            return Some((UNHEALTHY, deployment.groups.values().any(|group| group.auto_revert)));
+        }
         let mut failure = None;
-        for group in deployment.groups.values() {
+        for (name, group) in &deployment.groups {
             let is_done = self.is_done(group);
             let (stored_ns, span_ns) = (group.require_progress_by_ns, group.progress_deadline_ns);
             let reason = match self.state.plausible_deadline_ns(stored_ns, span_ns) {
-                _ if group.progress_deadline_ns == 0 && group.unhealthy > 0 => UNHEALTHY,
+                _ if group.unhealthy > 0 && (group.progress_deadline_ns == 0 || self.fails_now(name, allocations)) => {
+                    UNHEALTHY
+                }
                 deadline_ns if is_done || deadline_ns == 0 => continue,
                 deadline_ns if deadline_ns <= self.state.now_ns() => "Failed due to progress deadline",
                 deadline_ns => {

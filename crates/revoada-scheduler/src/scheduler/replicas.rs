@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::compose_updates::is_unhealthy;
 use super::instances::{GroupInstance, GroupPass, MIGRATED, PlacementOrder, PlacementResult, UPDATED};
 use super::job_pass::JobPass;
 use super::relocation::{CANNOT_MOVE, MoveObstacle};
@@ -377,15 +378,23 @@ impl JobPass<'_> {
             return;
         }
         self.awaits_health = true;
-        let mut allowed = self.replacements_allowed(replicas);
+        let limit = self.unproven_limit(&replicas.instances, replicas.pass.group.count, replicas.outdated.len());
+        let mut allowed = self.replacements_allowed(replicas).min(limit);
+        if self.version.job.is_from_compose() {
+            let instances = &replicas.instances;
+            (replicas.outdated).sort_by_key(|index| !is_unhealthy(instances.get(&u128::from(*index))));
+        }
         for &index in &replicas.outdated {
             let instance = replicas.instances.entry(index.into()).or_default();
             let replaced = instance
                 .main
                 .clone()
                 .filter(|main| main.job_version != self.version.version);
-            if allowed > 0 && replaced.is_some() {
-                allowed -= 1;
+            if replaced
+                .as_ref()
+                .is_some_and(|old| allowed > 0 || self.is_expendable(old))
+            {
+                allowed = allowed.saturating_sub(1);
                 replicas.pass.updates.destructive += 1;
                 let order = PlacementOrder {
                     replaced,

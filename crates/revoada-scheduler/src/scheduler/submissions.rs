@@ -6,6 +6,7 @@ use serde_json::Value;
 
 use super::assignments::reads_services;
 use super::evaluations::EvaluationCause;
+use super::fallback::FallbackVersion;
 use super::instances::NOT_NEEDED;
 use super::sanitize::bounded_text;
 use crate::{
@@ -321,6 +322,7 @@ impl WorkState {
         key: &NamespacedName,
         number: u64,
         prior: Option<u64>,
+        keeps_migrated: bool,
         author: String,
     ) -> Result<WorkOutcome, WorkRefused> {
         let newest = self.newest_for(key)?.version;
@@ -333,11 +335,17 @@ impl WorkState {
                 "Current job has version {newest}; enforcing version {prior}"
             )));
         }
-        self.submit(JobVersion {
-            author,
-            ..(*target).clone()
-        });
-        Ok(self.evaluate_job(key, EvaluationCause::REGISTER))
+        let FallbackVersion { version, kept_groups } = self.fallback(&target, keeps_migrated);
+        let version = JobVersion { author, ..version };
+        if keeps_migrated {
+            self.submit_if_changed(version);
+        } else {
+            self.submit(version);
+        }
+        Ok(WorkOutcome {
+            kept_groups,
+            ..self.evaluate_job(key, EvaluationCause::REGISTER)
+        })
     }
 
     /// Changes the count of a group if the event has one, and records the event.

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::compose_updates::is_unhealthy;
 use super::instances::{GroupInstance, GroupPass, PlacementOrder, UPDATED};
 use super::job_pass::JobPass;
 use super::ranking::NodeQuery;
@@ -25,7 +26,11 @@ impl JobPass<'_> {
         } else if nodes.is_empty() && instances.values().all(|instance| instance.main.is_none()) {
             self.explain_no_node(&mut pass);
         }
-        let mut allowed = self.steps_allowed(group, &nodes, &instances);
+        let trial = self.trial_steps(&nodes, &instances);
+        if trial.is_some() {
+            nodes.sort_by_key(|node| !is_unhealthy(instances.get(&node.0)));
+        }
+        let mut allowed = trial.unwrap_or_else(|| self.steps_allowed(group, &nodes, &instances));
         for node in nodes {
             let instance = instances.entry(node.0).or_default();
             let is_old = |main: &Allocation| main.job_version != self.version.version;

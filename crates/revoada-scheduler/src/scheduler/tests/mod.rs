@@ -2,6 +2,7 @@
 
 mod backups;
 mod clocks;
+mod compose_updates;
 mod data;
 mod exclusive;
 mod host_paths;

@@ -1,7 +1,7 @@
 //! Files and images that the nodes share.
 
 mod files;
-mod images;
+pub mod images;
 mod mirror;
 mod registry;
 mod removals;

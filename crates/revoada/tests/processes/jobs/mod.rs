@@ -2,6 +2,7 @@
 
 mod containers;
 mod daily;
+mod deploy;
 mod drains;
 mod exclusive;
 mod files;

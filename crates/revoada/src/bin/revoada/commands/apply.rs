@@ -20,8 +20,11 @@ use revoada_store::ApplyAction;
 use serde_json::{Value, json};
 
 use super::interruption::Interruption;
+use super::job::api::NamedJob;
 use super::job::input::{ComposeArguments, PreparedJob};
 use super::job::job_variables::JobFileArguments;
+use super::job::rollout::{self, RolloutWatch};
+use super::job::runners::is_work_kind;
 use super::job::submit;
 use super::job::work::{AppliedWork, ApplyStep};
 use super::{declare, files, kinds, target};
@@ -51,6 +54,7 @@ Examples:
   revoada apply -f compose.yaml     a Compose file, if the API is nomad
   revoada apply -f compose.yaml -f prod.yaml   one project, merged in order
   revoada apply -f compose.yaml --dry-run      the scheduler's plan
+  revoada apply -f web.nomad.hcl --wait        exits with 1 if it is not healthy
   revoada apply -f cluster.yaml     the declaration of the cluster itself
 
 A file may contain several documents. If one of them is invalid, nothing is
@@ -68,6 +72,12 @@ pub struct ApplyArguments {
     /// Shows what would happen, and changes nothing
     #[arg(long)]
     pub dry_run: bool,
+    /// Waits until the jobs are healthy, and exits with 1 if one is not
+    #[arg(long, conflicts_with = "dry_run")]
+    pub wait: bool,
+    /// Time limit of --wait for each job, such as 5m
+    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration, requires = "wait")]
+    pub timeout: Option<Duration>,
     /// Confirms a change to the cluster's declaration
     #[arg(long)]
     pub yes: bool,
@@ -122,6 +132,7 @@ pub async fn run(context: &CommandContext, arguments: &ApplyArguments) -> Comman
         before: before(context).await?,
         results: Vec::with_capacity(total),
         job_details: BTreeMap::new(),
+        rollouts: Vec::new(),
     };
     if let Err(mut error) = applying.send_all(&work, arguments).await {
         let is_open = applying.is_interrupted || error.kind() == ErrorKind::OutcomeUnknown;
@@ -143,6 +154,9 @@ pub async fn run(context: &CommandContext, arguments: &ApplyArguments) -> Comman
         }
     }
     applying.print(&work, *dry_run)?;
+    if arguments.wait {
+        Box::pin(applying.wait(&work, arguments.timeout)).await?;
+    }
     Ok(CommandExit::Done)
 }
 
@@ -184,6 +198,8 @@ struct ApplyProgress<'a> {
     results: Vec<AppliedResource>,
     /// The further fields of the results that are jobs, by position.
     job_details: BTreeMap<usize, serde_json::Map<String, Value>>,
+    /// The submitted jobs, for `--wait`.
+    rollouts: Vec<(NamedJob, RolloutWatch)>,
 }
 
 impl ApplyProgress<'_> {
@@ -219,8 +235,38 @@ impl ApplyProgress<'_> {
             }
             submitted = submit::submit(self.context, job, arguments.if_revision, arguments.dry_run) => submitted?,
         };
+        let watch = RolloutWatch {
+            revision: Some(submitted.result.revision),
+            is_unchanged: submitted.is_same_version,
+            timeout: arguments.timeout,
+        };
+        self.rollouts.push((job.named.clone(), watch));
         self.job_details.insert(self.results.len(), submitted.details);
         self.results.push(submitted.result);
+        Ok(())
+    }
+
+    /// Waits for the submitted jobs, and for those that run resources.
+    async fn wait(&mut self, work: &AppliedWork, timeout: Option<Duration>) -> Result<(), CliError> {
+        let results = self.results.iter().enumerate();
+        let resources = results.filter(|(position, _)| work.has_pods && !self.job_details.contains_key(position));
+        for (_, one) in resources.filter(|(_, one)| is_work_kind(&one.group, &one.kind) && !work.is_idle(one)) {
+            let name = format!("{}-{}", one.kind.to_lowercase(), one.name);
+            let watch = RolloutWatch {
+                revision: None,
+                is_unchanged: one.action == ApplyAction::Unchanged,
+                timeout,
+            };
+            self.rollouts.push((NamedJob::new(&name, Some(&one.namespace)), watch));
+        }
+        if self.rollouts.is_empty() {
+            self.context
+                .out
+                .warn("--wait has no effect: nothing in these files runs as a job");
+        }
+        for (job, watch) in &self.rollouts {
+            rollout::wait(self.context, job, *watch).await?;
+        }
         Ok(())
     }
 

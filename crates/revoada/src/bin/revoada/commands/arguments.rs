@@ -123,6 +123,10 @@ Example:
     #[command(after_help = commands::process::help("revoada start node-1"))]
     Start(commands::process::LocalNodeArguments),
 
+    /// Runs a Compose application, and waits until it is healthy
+    Deploy(commands::deploy::DeployArguments),
+    /// Pushes container images to the cluster, and lists them
+    Image(commands::image::ImageArguments),
     /// Creates or updates resources and jobs
     Apply(commands::apply::ApplyArguments),
     /// Reads one resource

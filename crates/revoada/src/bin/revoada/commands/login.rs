@@ -49,7 +49,8 @@ becomes the current one.
 On a machine with a trusted node of the cluster, it also logs podman and docker
 in for `podman push localhost:5555/NAME`, for 90 days (one day with a client
 certificate). Without a URL it does only that, for the cluster that other
-commands use: as root on a node, or after `revoada up`.")]
+commands use: as root on a node, or after `revoada up`. On other machines, push
+with `revoada image push NAME`.")]
 pub struct LoginArguments {
     /// Any node of the cluster: https://HOST[:PORT], by default at port 7200
     pub url: Option<String>,
@@ -160,6 +161,9 @@ pub async fn run(context: &CommandContext, arguments: LoginArguments) -> Command
         Some(Ok(EngineSetUp::Done(login))) => note(login.describe().trim_end()),
         // The context works without them.
         Some(Err(error)) => note(error.text(false).replacen("error", "warning", 1).trim_end()),
+        Some(Ok(EngineSetUp::NoRegistry(_))) if !context.out.is_json() => {
+            note("to push images from this machine, use `revoada image push NAME` or `revoada deploy`");
+        }
         Some(Ok(EngineSetUp::NoRegistry(_))) | None => {}
     }
     warn_if_hidden(context, &name);

@@ -19,6 +19,7 @@ mod declaration_file;
 pub mod declare;
 pub mod delete;
 mod departure;
+pub mod deploy;
 pub mod down;
 pub mod drain;
 pub mod drill;
@@ -29,6 +30,7 @@ pub mod get;
 pub mod guard;
 pub mod health;
 pub mod history;
+pub mod image;
 pub mod init;
 pub mod install;
 mod installation;
@@ -101,6 +103,8 @@ pub async fn run(context: &CommandContext, command: CliCommand) -> CommandOutcom
         CliCommand::Resume(one) => Box::pin(async move { process::resume(context, &one).await }),
         CliCommand::Start(one) => Box::pin(async move { process::start(context, &one).await }),
         CliCommand::Apply(arguments) => Box::pin(async move { apply::run(context, &arguments).await }),
+        CliCommand::Deploy(arguments) => Box::pin(async move { deploy::run(context, &arguments).await }),
+        CliCommand::Image(arguments) => Box::pin(image::run(context, arguments)),
         CliCommand::Get(arguments) => Box::pin(get::run(context, arguments)),
         CliCommand::List(arguments) => Box::pin(list::run(context, arguments)),
         CliCommand::Delete(arguments) => Box::pin(async move { delete::run(context, &arguments).await }),

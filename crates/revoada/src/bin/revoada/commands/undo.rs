@@ -53,6 +53,7 @@ pub async fn run(context: &CommandContext, arguments: UndoArguments) -> CommandO
     let namespace = arguments.namespace.namespace.as_deref();
     if let Some(job) = named_job(context, &arguments.kind, arguments.name.as_ref(), namespace).await? {
         let arguments = RollbackArguments {
+            wait: false,
             job,
             version: None,
             dry_run: arguments.dry_run,

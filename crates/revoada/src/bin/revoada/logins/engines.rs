@@ -104,8 +104,8 @@ pub async fn set_up_engines(client: &Client, cluster: Digest) -> Result<EngineSe
     };
     if TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await.is_err() {
         let hint = format!(
-            "push on a trusted node, or through `ssh -L {port}:localhost:{port} NODE`; after an upgrade, the registry \
-             starts with `revoada upgrade finish`"
+            "`revoada image push NAME` needs no registry on this machine; on a node, port {port} opens after an \
+             upgrade with `revoada upgrade finish`"
         );
         let why = format!("no registry listens on localhost:{port} of this machine");
         return absent(ErrorKind::Unavailable, &why, &hint);

@@ -4,7 +4,7 @@ use revoada::client::content::{SharedFile, TaggedImage};
 use revoada_core::text::byte_size;
 use serde_json::json;
 
-use super::shortened;
+use super::shown;
 use crate::connect::CommandContext;
 use crate::failure::CliError;
 use crate::output::{TableCell, TextTable, note};
@@ -45,13 +45,6 @@ fn file_table(files: &[SharedFile], is_wide: bool) -> TextTable {
         names.for_each(|name| table.row(["".into(), name.into()]));
     }
     table
-}
-
-fn shown(hash: &str, is_wide: bool) -> String {
-    match is_wide {
-        true => hash.to_owned(),
-        false => shortened(hash),
-    }
 }
 
 fn image_table(images: &[TaggedImage], is_wide: bool) -> TextTable {

@@ -158,6 +158,14 @@ fn shortened(hash: &str) -> String {
     digits.chars().take(SHOWN_DIGITS).collect()
 }
 
+/// Returns an address or a digest for a table.
+pub(super) fn shown(hash: &str, is_wide: bool) -> String {
+    match is_wide {
+        true => hash.to_owned(),
+        false => shortened(hash),
+    }
+}
+
 fn described(file: &SharedFile) -> String {
     let name = file.names.last().map(|name| format!(" ({name})"));
     printable(&format!("{}{}", shortened(&file.address), name.unwrap_or_default()))

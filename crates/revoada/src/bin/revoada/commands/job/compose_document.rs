@@ -6,7 +6,7 @@ use revoada_core::resource::decode_text;
 use revoada_jobspec::InvalidJob;
 use revoada_jobspec::compose::{
     ComposeCluster, ComposeFolder, ComposeInput, ComposeModel, ComposeSource, compose_job_name, load_compose,
-    translate_compose,
+    project_variables, translate_compose,
 };
 use revoada_scheduler::StringMap;
 
@@ -31,6 +31,21 @@ fn environment() -> StringMap {
     variables
         .filter_map(|(key, value)| key.into_string().ok().zip(value.into_string().ok()))
         .collect()
+}
+
+/// Returns the variables of the environment, and those of `--env-file` or of `.env` in the working folder.
+pub fn variables_of_working_folder(arguments: &ComposeArguments) -> StringMap {
+    let env_file = arguments.env_file.as_deref().map(Path::to_string_lossy);
+    project_variables(ComposeInput {
+        sources: &[],
+        environment: &environment(),
+        files: &ComposeFolder(".".into()),
+        folder_name: "",
+        project_name: None,
+        profiles: &[],
+        env_file: env_file.as_deref(),
+        cluster: &ComposeCluster::default(),
+    })
 }
 
 fn stem(path: &Path) -> &str {
@@ -92,7 +107,8 @@ impl ComposeDocument {
         override_files(first).iter().any(|other| other == path)
     }
 
-    fn described(&self) -> String {
+    /// Names it in a message.
+    pub fn described(&self) -> String {
         let names: Vec<String> = self.paths.iter().map(|path| files::name(path)).collect();
         match &names[..] {
             [name] => format!("the Docker Compose file {name}"),

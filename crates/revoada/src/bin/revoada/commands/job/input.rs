@@ -82,7 +82,8 @@ impl PreparedJob {
     }
 }
 
-pub(super) fn cannot_run(what: &str, invalid: InvalidJob) -> CliError {
+/// Returns the error for a file with problems.
+pub fn cannot_run(what: &str, invalid: InvalidJob) -> CliError {
     let mut error = CliError::invalid(format!("{what} cannot run"));
     error.failure.causes = invalid.problems;
     error

@@ -4,7 +4,7 @@
 //! resources. Rejected: jobs as resources of the native API, a second way to the scheduler with its own rules.
 
 pub mod api;
-mod compose_cluster;
+pub mod compose_cluster;
 pub mod compose_document;
 mod differences;
 pub mod documents;
@@ -21,6 +21,7 @@ mod placement;
 pub mod port_forward;
 mod rebalance;
 pub mod rollback;
+pub mod rollout;
 pub mod runners;
 pub mod secret;
 mod session;
@@ -58,6 +59,7 @@ Examples:
   revoada job logs shop web -f          the service web of the job shop
   revoada job history web               versions, and what each changed
   revoada job rollback web              returns to the previous version
+  revoada job rollback web --wait       and waits until that is healthy
   revoada job rollback web 3 --dry-run  shows what version 3 would change
   revoada job stop web
   revoada job scale web 3

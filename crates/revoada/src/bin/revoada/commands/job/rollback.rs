@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 use super::api::{self, NamedJob, if_found};
 use super::history::KeptVersion;
+use super::rollout::{self, RolloutWatch};
 use super::{differences, placement, submit, tasks};
 use crate::commands::permissions;
 use crate::connect::CommandContext;
@@ -30,6 +31,9 @@ pub struct RollbackArguments {
     /// Changes the job only if it has this revision, as `job history -o json` shows it
     #[arg(long, value_name = "R")]
     pub if_revision: Option<u64>,
+    /// Waits until the job is healthy, and exits with 1 if it is not
+    #[arg(long, conflicts_with = "dry_run")]
+    pub wait: bool,
     /// Answers the question of `undo`, which is the only one to ask.
     #[arg(long, hide = true)]
     pub yes: bool,
@@ -97,6 +101,13 @@ pub async fn run(context: &CommandContext, mut arguments: RollbackArguments, ask
             "{name}: version {to} is rolling out again, as version {version}"
         )) + "\n"
     })?;
+    if arguments.wait {
+        let watch = RolloutWatch {
+            revision: Some(answer.job_modify_index),
+            ..RolloutWatch::default()
+        };
+        Box::pin(rollout::wait(context, job, watch)).await?;
+    }
     Ok(CommandExit::Done)
 }
 

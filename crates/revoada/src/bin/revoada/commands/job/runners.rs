@@ -105,8 +105,12 @@ impl WorkRunners {
 
 /// Returns true for the kinds that describe programs to run. People leave out `apiVersion`, so the core group counts for all.
 pub fn is_work(resource: &Resource) -> bool {
-    let reference = &resource.reference;
-    match (&*reference.group, &*reference.kind) {
+    is_work_kind(&resource.reference.group, &resource.reference.kind)
+}
+
+/// As [`is_work`], for a group and a kind.
+pub fn is_work_kind(group: &str, kind: &str) -> bool {
+    match (group, kind) {
         (systemd::GROUP, kind) => kind != systemd::DROP_IN,
         ("", "Pod" | "ReplicationController")
         | ("" | "apps", "Deployment" | "StatefulSet" | "DaemonSet" | "ReplicaSet")

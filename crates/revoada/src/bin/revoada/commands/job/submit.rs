@@ -1,5 +1,6 @@
 //! Submits and purges jobs, for `apply` and `delete`.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use revoada::client::message::AppliedResource;
@@ -9,7 +10,7 @@ use revoada::client::nomad_answers::{
 };
 use revoada_core::error::ErrorKind;
 use revoada_jobspec::compose::secrets_path;
-use revoada_scheduler::META_GROUP_NAMES;
+use revoada_scheduler::{META_GROUP_NAMES, StringMap};
 use revoada_store::ApplyAction;
 use serde::de::IgnoredAny;
 use serde_json::{Map, Value, json};
@@ -33,6 +34,8 @@ pub struct SubmittedJob {
     pub result: AppliedResource,
     /// Further fields of its result in JSON: `warnings`, `unplaced` and `plan`.
     pub details: Map<String, Value>,
+    /// The job has no new version, although its secrets may have changed.
+    pub is_same_version: bool,
 }
 
 /// Submits a job, or only plans it; and prints its warnings, and the reasons why parts of it have no node.
@@ -43,7 +46,12 @@ pub async fn submit(
     dry_run: bool,
 ) -> Result<SubmittedJob, CliError> {
     let named = &prepared.named;
-    let replaces_other = prepared.is_compose() && is_not_from_compose(context, named).await?;
+    let former = match prepared.is_compose() {
+        true => named.find(context).await?,
+        false => None,
+    };
+    let replaces_other = former.as_ref().is_some_and(|job| !is_compose(job));
+    let scaled_down = former.map(|former| scaled_down(&former, prepared)).unwrap_or_default();
     let (answer, action) = match dry_run {
         true => plan(context, prepared, if_revision).await?,
         false => register(context, prepared, if_revision).await?,
@@ -56,6 +64,7 @@ pub async fn submit(
     let mut warnings: Vec<&str> = prepared
         .warnings
         .iter()
+        .chain(&scaled_down)
         .map(String::as_str)
         .chain(answer.warnings())
         .collect();
@@ -94,7 +103,28 @@ pub async fn submit(
         action,
         revision: answer.job_modify_index,
     };
-    Ok(SubmittedJob { result, details })
+    Ok(SubmittedJob {
+        result,
+        details,
+        is_same_version: answer.changed == "unchanged",
+    })
+}
+
+/// Describes the services that return to the default of one replica, which surprises after a `job scale`.
+fn scaled_down(former: &Job, prepared: &PreparedJob) -> Vec<String> {
+    let groups = prepared.job["TaskGroups"].as_array().into_iter().flatten();
+    let single: Vec<&Value> = groups
+        .filter(|group| group["Count"] == 1)
+        .map(|group| &group["Name"])
+        .collect();
+    let shrinks = |group: &&JobGroup| group.count > 1 && single.iter().any(|name| **name == group.name);
+    let describe = |group: &JobGroup| {
+        format!(
+            "{} goes from {} replicas to 1: as with Docker Compose, the file sets the number, in `deploy.replicas`",
+            group.name, group.count
+        )
+    };
+    former.task_groups.iter().filter(shrinks).map(describe).collect()
 }
 
 /// Describes the counts of a plan that are not 0.
@@ -272,12 +302,39 @@ async fn changed_secrets<'a>(context: &CommandContext, prepared: &'a PreparedJob
 }
 
 async fn write_secrets(context: &CommandContext, prepared: &PreparedJob, paths: &[&str]) -> Result<(), CliError> {
-    for path in paths {
-        let body = json!({"Namespace": prepared.named.namespace, "Path": path, "Items": prepared.secrets[*path]});
+    let mut secrets = prepared.secrets.clone();
+    secrets.retain(|path, _| paths.contains(&path.as_str()));
+    store_secrets(context, &prepared.named, &secrets).await
+}
+
+/// Writes the items of variables, by their paths.
+pub async fn store_secrets(
+    context: &CommandContext,
+    named: &NamedJob,
+    secrets: &BTreeMap<String, StringMap>,
+) -> Result<(), CliError> {
+    for (path, items) in secrets {
+        let body = json!({"Namespace": named.namespace, "Path": path, "Items": items});
         let request = NomadRequest::put(&variable_segments(path), &body).repeatable();
-        prepared.named.call::<IgnoredAny>(context, request).await?;
+        named.call::<IgnoredAny>(context, request).await?;
     }
     Ok(())
+}
+
+/// Reads the secrets that `apply` has stored for a job, by their paths.
+pub async fn stored_secrets(
+    context: &CommandContext,
+    named: &NamedJob,
+    job: &Job,
+) -> Result<BTreeMap<String, StringMap>, CliError> {
+    let mut secrets = BTreeMap::new();
+    for path in secret_paths(job) {
+        let stored = named
+            .call::<Variable>(context, NomadRequest::get(&variable_segments(&path)))
+            .await;
+        secrets.extend(if_found(stored)?.map(|stored| (path, stored.items)));
+    }
+    Ok(secrets)
 }
 
 /// Returns the paths of the variables in which `apply` has stored the secrets of a job.
