@@ -34,6 +34,7 @@ use crate::settings::AgentSettings;
 use crate::supervisor::halt;
 use crate::supervisor::protocol::LeaseDeadlines;
 use crate::task::AllocationContext;
+use crate::usage::{self, NodeUsage};
 use crate::{cleanup, driver_detection, fingerprint, folders, signals};
 
 /// The first and the longest pause before the agent tries again to kill the tasks of a stray.
@@ -115,6 +116,7 @@ impl NodeAgent {
             assignment,
             fingerprint: watch::Sender::new(machine),
             states: watch::Sender::default(),
+            usage: NodeUsage::new(),
             runners: Mutex::default(),
             one_offs: Mutex::default(),
             guard_start: tokio::sync::Mutex::default(),
@@ -145,6 +147,10 @@ impl NodeAgent {
         agent.spawn(Box::pin(async move {
             let resume = crate::backup::pause::end_abandoned(&shared);
             shared.detached.run_until_cancelled(resume).await;
+        }));
+        let shared = Arc::clone(&agent.shared);
+        agent.spawn(Box::pin(async move {
+            shared.detached.run_until_cancelled(shared.usage.keep(&shared)).await;
         }));
         for (id, stored) in stored {
             match stored.and_then(|stored| AllocationRunner::new(&agent.shared, stored)) {
@@ -305,6 +311,11 @@ impl NodeAgent {
     /// Returns the volumes of its engine; none until that has answered. A volume is in it before its task runs.
     pub fn volumes(&self) -> watch::Receiver<Option<Arc<VolumeReport>>> {
         self.shared.volumes.report()
+    }
+
+    /// Returns the CPU time, memory, restarts and health of its tasks, in Prometheus' text format without an end marker.
+    pub fn metrics(&self) -> String {
+        usage::metrics_text(&self.shared)
     }
 
     /// Measures its recorded volumes.

@@ -72,6 +72,8 @@ pub(crate) struct CheckResult {
     pub is_ignored: bool,
     /// Its verdict.
     pub status: CheckStatus,
+    /// It does not pass, and its task has had the time to start: it has passed before, or [`QUICK_PERIOD`] is over.
+    pub is_failing: bool,
     /// The start of its output.
     pub output: String,
     /// The status of an HTTP answer; 0 without one.
@@ -138,6 +140,7 @@ impl ActiveCheck {
         if outcome.status == CheckStatus::Success || self.started.elapsed() > QUICK_PERIOD {
             self.quick_pauses = None;
         }
+        self.result.is_failing = outcome.status != CheckStatus::Success && self.quick_pauses.is_none();
         let quick = self.quick_pauses.as_mut().map(Backoff::next_pause);
         quick.unwrap_or(Duration::MAX).min(self.interval())
     }

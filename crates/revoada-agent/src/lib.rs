@@ -47,6 +47,7 @@ mod task_paths;
 mod task_ports;
 mod templates;
 mod tunnel;
+mod usage;
 mod volume_program;
 
 pub use agent::{NodeAgent, TaskLease};

@@ -106,6 +106,12 @@ impl NodeAgent {
             let answer = volume_data::back_up(self.clone(), request.into_body()).await;
             return answer.unwrap_or_else(ClientRefusal::into_answer);
         }
+        if request.uri().path() == "/v1/client/usage" {
+            return stats::of_tasks(self, &ClientQuery::parse(request.uri().query().unwrap_or_default()));
+        }
+        if request.uri().path() == "/v1/client/load" {
+            return json_answer(&json!(self.shared().usage.machine()));
+        }
         if request.uri().path() == "/v1/client/volume-data" {
             let answer = Box::pin(volume_data::answer(self.shared(), request)).await;
             return answer.unwrap_or_else(ClientRefusal::into_answer);

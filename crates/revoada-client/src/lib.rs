@@ -27,6 +27,7 @@ mod failure;
 mod framed;
 pub mod frames;
 mod http;
+pub mod job_reports;
 pub mod login;
 pub mod message;
 pub mod nomad;
@@ -36,6 +37,7 @@ mod path;
 mod pinned;
 #[cfg(test)]
 mod pinned_file;
+mod placement_reasons;
 pub mod pods;
 mod registry;
 mod rollout;

@@ -8,10 +8,11 @@ use std::ops::Deref;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use revoada_core::text::counted;
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
+
+use crate::placement_reasons;
 
 fn nullable<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(deserializer: D) -> Result<T, D::Error> {
     Ok(Option::deserialize(deserializer)?.unwrap_or_default())
@@ -330,17 +331,14 @@ pub struct FailedPlacement {
 impl FailedPlacement {
     /// Returns the reasons as sentences.
     pub fn reasons(&self) -> Vec<String> {
-        let nodes = |count: &u64| counted(*count, "node", "nodes");
         let mut reasons = Vec::new();
         if self.nodes_evaluated == 0 {
-            reasons.push("no node of its pool and datacenters is ready and eligible".to_owned());
+            reasons.push("no node takes it: all are down, drained, or in another datacenter or pool".to_owned());
         }
-        for (constraint, count) in &self.constraint_filtered {
-            reasons.push(format!("constraint \"{constraint}\" excludes {}", nodes(count)));
-        }
-        for (dimension, count) in &self.dimension_exhausted {
-            reasons.push(format!("dimension \"{dimension}\" is exhausted on {}", nodes(count)));
-        }
+        let (constraints, dimensions) = (self.constraint_filtered.iter(), self.dimension_exhausted.iter());
+        reasons.extend(constraints.map(|(constraint, count)| placement_reasons::of_constraint(constraint, *count)));
+        reasons.extend(dimensions.map(|(dimension, count)| placement_reasons::of_dimension(dimension, *count)));
+        reasons.dedup();
         reasons
     }
 }

@@ -20,7 +20,7 @@ pub(crate) struct HostContext<'a> {
     pub resources: Arc<dyn StoreBackend>,
     /// The same with their versions, as the APIs will use them. A subsystem may wrap them.
     pub versions: Arc<dyn ResourceVersions>,
-    /// The text of `/metrics`.
+    /// The text of the native API's `/metrics`. A subsystem may wrap it.
     pub metrics: Arc<dyn Fn() -> String + Send + Sync>,
     /// The certificates of the HTTPS API, if the node serves it.
     pub certificates: Option<Arc<NodeCertificates>>,

@@ -97,6 +97,8 @@ impl NodeJobs {
         *jobs.listeners.get_mut() = Some(listeners);
         // The Pods that users apply run as jobs.
         host.versions = jobs.service.running_resources_of(host.versions.clone());
+        let (service, of_node) = (jobs.service.clone(), host.metrics.clone());
+        host.metrics = Arc::new(move || service.metrics() + &of_node());
         let service = jobs.service.clone();
         let is_alive = move |node: &NodeId| service.is_alive(node);
         node.member.untrusted().set_liveness(Some(Arc::new(is_alive)));

@@ -121,6 +121,11 @@ impl JobsService {
         }
     }
 
+    /// Returns the metrics of this node's tasks, in Prometheus' text format without an end marker.
+    pub fn metrics(&self) -> String {
+        self.0.link.agent.metrics()
+    }
+
     /// Returns true if a node's agent sends heartbeats; none unless this node leads.
     pub fn is_alive(&self, node: &NodeId) -> Option<bool> {
         self.0.term.borrow().as_ref().map(|term| term.is_ready(node))

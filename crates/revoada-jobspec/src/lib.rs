@@ -12,6 +12,7 @@ mod interpolation;
 mod job_file;
 mod periodic;
 mod pods;
+mod readable_diff;
 mod schema;
 
 pub use admission::{AdmittedJob, InvalidJob, JobTarget, admit_job, canonical_job, host_options};
@@ -19,3 +20,4 @@ pub use diff::diff_jobs;
 pub use job_file::{JobFileFolders, JobFileVariables, VariableFile, parse_job_file};
 pub use periodic::{launch_obstacle, next_launch_ns};
 pub use pods::{DocumentReference, PodJob, PodSupport, ReferencedDocuments, job_of_resource};
+pub use readable_diff::job_differences;

@@ -32,6 +32,7 @@ mod query;
 mod read;
 mod refusal;
 mod render;
+mod reports;
 mod routes;
 mod search;
 mod streams;

@@ -61,3 +61,13 @@ pub(crate) const TRANSFER_STALL_MAX: Duration = Duration::from_secs(300);
 pub(crate) const TRANSFER_PAUSES: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(30));
 /// The longest wait for a node to delete a volume.
 pub(crate) const VOLUME_DELETE_WAIT_MAX: Duration = Duration::from_secs(240);
+/// The longest wait for the measurements of nodes. Those of nodes that have not answered by then are left out.
+pub(crate) const USAGE_WAIT_MAX: Duration = Duration::from_secs(2);
+/// The most nodes that are asked for those at a time.
+pub(crate) const USAGE_NODES_MAX: usize = 64;
+/// The longest answer of a node with those.
+pub(crate) const USAGE_BYTES_MAX: usize = 4 << 20;
+/// The most events of jobs in one answer.
+pub(crate) const JOB_EVENTS_MAX: usize = 500;
+/// The most addresses in the report of a group.
+pub(crate) const GROUP_ADDRESSES_MAX: usize = 16;

@@ -33,7 +33,7 @@ use crate::refusal::NomadRefusal;
 use crate::transfer_runner::TransferRunner;
 use crate::{
     JobsCluster, acl, agent, allocations, client, deployments, event_stream, job_changes, jobs, namespaces, nodes,
-    search, submission, transfers, variables, volumes,
+    reports, search, submission, transfers, variables, volumes,
 };
 
 /// The segments that may follow the id of a job.
@@ -217,6 +217,15 @@ fn read_route<'a>(path: &[&'a str]) -> Option<(ReadRoute, &'a str)> {
         ["job", id, "services"] => (id, Job(JOBS), &[Allocations], jobs::services),
         ["job", id, "scale"] => (id, Job(JOB_SCALE), &[Jobs, Allocations], jobs::scale_status),
         ["revoada", "rebalance", id] => (id, Job(JOBS), &[Allocations], jobs::rebalance_step),
+        ["revoada", "jobs"] => ("", ReadSubject::Jobs, reports::TABLES, reports::list),
+        ["revoada", "job", id] => (id, Job(JOBS), reports::TABLES, reports::get),
+        ["revoada", "job", id, "versions"] => (id, Job(JOBS), &[Versions, Deployments], reports::versions::list),
+        ["revoada", "events"] => (
+            "",
+            ReadSubject::Jobs,
+            &[Allocations, Deployments],
+            reports::events::list,
+        ),
         ["evaluations"] => ("", ReadSubject::Jobs, &[Evaluations], allocations::evaluations),
         ["evaluation", id] => (id, Evaluation, &[Evaluations], allocations::evaluation),
         ["evaluation", id, "allocations"] => (id, Evaluation, &[Allocations], allocations::of_evaluation),
@@ -275,6 +284,8 @@ fn handler<'a>(
         (&Method::GET, ["event", "stream"]) => Box::pin(event_stream::stream(call)),
         (&Method::GET, ["agent", "monitor"]) => Box::pin(event_stream::monitor(call)),
         (&Method::GET, ["acl", "token", "self"]) => Box::pin(acl::own_token(call)),
+        (&Method::GET, ["revoada", "usage"]) => Box::pin(reports::usage::of_jobs(call)),
+        (&Method::GET, ["revoada", "load"]) => Box::pin(reports::usage::of_nodes(call)),
         (&Method::GET, ["revoada", "volumes"]) => Box::pin(volumes::list(call)),
         (&Method::GET, ["revoada", "volume", name]) => Box::pin(volumes::inspect(call, name)),
         (&Method::GET, ["revoada", "volume", name, "deletable"]) => Box::pin(volumes::check_deletion(call, name)),

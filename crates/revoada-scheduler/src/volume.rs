@@ -332,3 +332,52 @@ pub struct VolumeSummary {
     /// Time of its last backup, in RFC 3339.
     pub last_backup: Option<String>,
 }
+
+/// The most important fact about a volume.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum VolumeCondition {
+    /// An allocation may have it mounted.
+    InUse,
+    /// No allocation has it mounted.
+    Idle,
+    /// As [`VolumeStatus::Released`].
+    Released,
+    /// As [`VolumeStatus::Deleting`].
+    Deleting,
+    /// Its node's engine does not have it.
+    Missing,
+    /// Its node is down.
+    NodeDown,
+    /// Its node was removed from the cluster.
+    NodeRemoved,
+}
+
+impl VolumeCondition {
+    /// Returns its name in commands and on the web page.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::InUse => "in use",
+            Self::Idle => "idle",
+            Self::Released => "released",
+            Self::Deleting => "deleting",
+            Self::Missing => "missing",
+            Self::NodeDown => "node down",
+            Self::NodeRemoved => "node removed",
+        }
+    }
+}
+
+impl VolumeSummary {
+    /// Returns the most important fact about it.
+    pub fn condition(&self) -> VolumeCondition {
+        match (self.status, self.node_status) {
+            (VolumeStatus::Deleting, _) => VolumeCondition::Deleting,
+            (_, None) => VolumeCondition::NodeRemoved,
+            (_, Some(crate::WorkNodeStatus::Down)) => VolumeCondition::NodeDown,
+            _ if self.missing => VolumeCondition::Missing,
+            (VolumeStatus::Released, _) => VolumeCondition::Released,
+            _ if self.allocations.is_empty() => VolumeCondition::Idle,
+            _ => VolumeCondition::InUse,
+        }
+    }
+}

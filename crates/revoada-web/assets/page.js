@@ -4,7 +4,7 @@
 // answer, so focus, selection and scroll positions stay. Rejected: replacing the content, which loses all three.
 
 /** Milliseconds after which a view is fetched again without an event, by its `data-updates`. */
-const REFRESH_MS = { nodes: 5000, data: 3000, log: 1000 };
+const REFRESH_MS = { nodes: 5000, data: 3000, log: 1000, slow: 60000 };
 /** Milliseconds without any answer after which the node counts as offline. */
 const SILENCE_MS = 7000;
 /** The most fetches at a time: one that waits for a dead leader must not hold up the next. */

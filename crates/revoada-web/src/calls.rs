@@ -33,6 +33,17 @@ pub struct PageCalls {
 impl PageCalls {
     /// Returns the answer to a request, whatever its status.
     pub async fn exchange(&self, method: Method, path: &str, limit: Duration) -> Result<Response<Bytes>, Failure> {
+        let body = if method == Method::PUT { "{}" } else { "" };
+        self.exchange_with(method, path, body.to_owned(), limit).await
+    }
+
+    async fn exchange_with(
+        &self,
+        method: Method,
+        path: &str,
+        body: String,
+        limit: Duration,
+    ) -> Result<Response<Bytes>, Failure> {
         let lost = match method {
             Method::GET => Failure::new(ErrorKind::Unavailable, "the cluster did not respond in time"),
             _ => Failure::new(
@@ -40,7 +51,6 @@ impl PageCalls {
                 "no response was received, so the outcome is unknown",
             ),
         };
-        let body = if method == Method::PUT { "{}" } else { "" };
         let request = Request::builder()
             .method(method)
             .uri(path)
@@ -63,15 +73,11 @@ impl PageCalls {
         if is_read && let Some(refusal) = self.refused.find(path) {
             return Err(refusal);
         }
-        let answer = self.exchange(method, path, limit).await?;
-        if answer.status().is_success() {
-            return Ok(answer);
+        let answer = successful(self.exchange(method, path, limit).await?);
+        if is_read && let Err(failure) = &answer {
+            self.refused.note(path, failure);
         }
-        let failure = revoada_client::nomad::refusal(answer.status(), answer.headers(), answer.body()).to_failure();
-        if is_read {
-            self.refused.note(path, &failure);
-        }
-        Err(failure)
+        answer
     }
 
     pub async fn bytes(&self, path: &str) -> Result<Bytes, Failure> {
@@ -84,6 +90,22 @@ impl PageCalls {
 
     pub async fn change(&self, method: Method, path: &str) -> Result<Bytes, Failure> {
         Ok(self.send(method, path, ACTION_WITHIN).await?.into_body())
+    }
+
+    /// Makes a change that has a body.
+    pub async fn put(&self, path: &str, body: &serde_json::Value) -> Result<Bytes, Failure> {
+        let answer = self
+            .exchange_with(Method::PUT, path, body.to_string(), ACTION_WITHIN)
+            .await?;
+        Ok(successful(answer)?.into_body())
+    }
+}
+
+/// Turns the answer to a request that was refused into its failure.
+fn successful(answer: Response<Bytes>) -> Result<Response<Bytes>, Failure> {
+    match answer.status().is_success() {
+        true => Ok(answer),
+        false => Err(revoada_client::nomad::refusal(answer.status(), answer.headers(), answer.body()).to_failure()),
     }
 }
 

@@ -41,10 +41,11 @@ struct PageFrame<'a> {
     body: String,
 }
 
-const SECTIONS: [(&str, &str); 5] = [
+const SECTIONS: [(&str, &str); 6] = [
     ("Overview", "/ui/"),
-    ("Events", "/ui/events"),
     ("Jobs", "/ui/jobs"),
+    ("Volumes", "/ui/volumes"),
+    ("Events", "/ui/events"),
     ("Resources", "/ui/resources"),
     ("Chain", "/ui/chain"),
 ];
@@ -58,6 +59,7 @@ fn view_at<'a>(visit: &'a PageVisit, path: &str) -> (&'static str, BoxFuture<'a,
         "/ui/jobs" => ("Jobs", Box::pin(views::jobs::show(visit))),
         "/ui/job" => ("Jobs", Box::pin(views::job::show(visit))),
         "/ui/log" => ("Jobs", Box::pin(views::log::show(visit))),
+        "/ui/volumes" => ("Volumes", Box::pin(views::volumes::show(visit))),
         "/ui/resources" => ("Resources", Box::pin(views::resources::show(visit))),
         "/ui/resource" => ("Resources", Box::pin(views::resource::show(visit))),
         "/ui/chain" => ("Chain", Box::pin(views::chain::show(visit))),
@@ -110,6 +112,7 @@ pub async fn show(request: SessionRequest, path: &str, is_refresh: bool) -> Resp
             ViewUpdates::Nodes => "nodes",
             ViewUpdates::Data => "data",
             ViewUpdates::Log => "log",
+            ViewUpdates::Slow => "slow",
         },
         body: view.body,
     };

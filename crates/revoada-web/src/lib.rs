@@ -10,6 +10,7 @@
 mod actions;
 mod assets;
 mod calls;
+mod charts;
 mod frame;
 mod limits;
 mod live;

@@ -31,6 +31,10 @@ pub const INLINE_BYTES_MAX: usize = 64 << 10;
 pub const READ_WITHIN: Duration = Duration::from_secs(4);
 /// Time limit for a read that needs a quorum, after which the node's own copy is read.
 pub const QUORUM_READ_WITHIN: Duration = Duration::from_secs(2);
+/// Time limit for the applications, their events and the nodes' load in a view that is about the cluster.
+pub const SIDE_READ_WITHIN: Duration = Duration::from_millis(2_500);
+/// Time limit for the list of volumes, whose nodes measure them meanwhile.
+pub const VOLUMES_READ_WITHIN: Duration = Duration::from_secs(7);
 /// Time limit for an action.
 pub const ACTION_WITHIN: Duration = Duration::from_secs(30);
 /// Time that a drain waits for Pods, and a removal for copies of files and images.
@@ -55,6 +59,8 @@ pub const SHARED_FOR: Duration = Duration::from_millis(500);
 pub const ROWS_MAX: usize = 50;
 /// The most problems, names or allocations in a summary.
 pub const SUMMARY_ITEMS_MAX: usize = 8;
+/// The most replicas of a group on the page of its job. The group's own page has all.
+pub const REPLICAS_SHOWN_MAX: usize = 10;
 /// Number of events on the overview.
 pub const RECENT_EVENTS: usize = 5;
 /// The most characters of a sentence that a node or a user wrote.

@@ -8,6 +8,7 @@ use std::time::UNIX_EPOCH;
 use askama::Template;
 use askama::filters::HtmlSafe;
 use revoada_client::Failure;
+use revoada_client::job_reports::StateSeverity;
 use revoada_core::error::ErrorKind;
 use revoada_core::timestamp::{Timestamp, milliseconds};
 use revoada_core::versions::ContentDifferences;
@@ -60,6 +61,15 @@ pub enum PageTone {
 }
 
 impl PageTone {
+    pub const fn of(severity: StateSeverity) -> Self {
+        match severity {
+            StateSeverity::Good => Self::Good,
+            StateSeverity::Neutral => Self::Plain,
+            StateSeverity::Warning => Self::Warn,
+            StateSeverity::Bad => Self::Bad,
+        }
+    }
+
     pub const fn class(self) -> &'static str {
         match self {
             Self::Plain => "plain",

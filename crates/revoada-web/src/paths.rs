@@ -19,6 +19,11 @@ pub struct JobAddress {
 }
 
 impl JobAddress {
+    pub fn new(name: &str, namespace: &str) -> Self {
+        let (name, namespace) = (name.to_owned(), namespace.to_owned());
+        Self { name, namespace }
+    }
+
     pub fn of(query: &PageQuery) -> Self {
         let namespace = Some(query.get("namespace")).filter(|given| !given.is_empty());
         Self {
@@ -44,6 +49,14 @@ impl JobAddress {
     /// Returns its path in Nomad's API, or that of a part.
     pub fn path(&self, part: &[&str]) -> PathBuilder {
         nomad_path(&[&["job", self.name.as_str()][..], part].concat(), &self.namespace)
+    }
+
+    /// Returns the path of its report, or that of a part.
+    pub fn report_path(&self, part: &[&str]) -> PathBuilder {
+        nomad_path(
+            &[&["revoada", "job", self.name.as_str()][..], part].concat(),
+            &self.namespace,
+        )
     }
 
     pub fn command(&self, program: &str) -> String {

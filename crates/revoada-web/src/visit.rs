@@ -76,6 +76,8 @@ pub enum ViewUpdates {
     Data,
     /// Every second.
     Log,
+    /// Those of the nodes, and once a minute, because each fetch makes the nodes walk their disks.
+    Slow,
 }
 
 /// A rendered view.

@@ -92,6 +92,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "revoada-nomad",
         &[
+            "revoada-client",
             "revoada-scheduler",
             "revoada-jobspec",
             "revoada-store",

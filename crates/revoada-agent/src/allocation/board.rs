@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use super::events::{self, event};
 use super::lifecycle::LifecycleRole;
 use super::restarts::RestartCount;
-use crate::checks::{CheckStatus, ServiceHealth};
+use crate::checks::{CheckResult, CheckStatus, ServiceHealth};
 use crate::clock::unix_time_ns;
 use crate::driver::{AllocationResources, RunningTask};
 use crate::supervisor::protocol::LeaseDeadlines;
@@ -253,7 +253,31 @@ impl AllocationBoard {
                 _ => passing.remove(&result.id),
             };
         }
+        self.record_check_changes(&services.results);
         (self.progress.passing_checks, self.services, self.checked_pids) = (passing, services, pids);
+    }
+
+    /// Adds an event for each check that has begun to fail, or passes again. That of a group's check goes to its first main
+    /// task.
+    fn record_check_changes(&mut self, results: &[CheckResult]) {
+        let context = Arc::clone(&self.context);
+        for result in results {
+            let last = self.services.results.iter().find(|last| last.id == result.id);
+            let was_failing = last.is_some_and(|last| last.is_failing);
+            let event = match (was_failing, result.is_failing) {
+                (false, true) => events::check_failed(result),
+                (true, false) if result.status == CheckStatus::Success => events::check_passed(result),
+                _ => continue,
+            };
+            let is_owner = |task: &&TaskSpec| match &*result.task {
+                "" => LifecycleRole::of(task) == LifecycleRole::Main,
+                name => task.name == name,
+            };
+            // A task that is being stopped is expected to fail its checks.
+            if let Some(task) = context.group.tasks.iter().find(is_owner).filter(|_| !self.is_ending()) {
+                self.record(&task.name, event);
+            }
+        }
     }
 
     /// Adds an event to a task.

@@ -4,11 +4,15 @@ use std::time::Duration;
 
 use revoada_core::go_syntax::format_duration_ns;
 use revoada_core::text::is_hidden;
-use revoada_scheduler::TaskEvent;
 use revoada_scheduler::limits::TASK_MESSAGE_BYTES_MAX;
+use revoada_scheduler::{CHECK_FAILED_EVENT, CHECK_ID_DETAIL, CHECK_PASSED_EVENT, TaskEvent};
 
+use crate::checks::CheckResult;
 use crate::clock::unix_time_ns;
 use crate::supervisor::protocol::TaskExit;
+
+/// The most characters of the output of a check in its event.
+const CHECK_OUTPUT_CHARS_MAX: usize = 200;
 
 /// Returns a duration as Go prints it, to the millisecond.
 pub(super) fn duration_text(time: Duration) -> String {
@@ -73,6 +77,35 @@ pub(super) fn terminated(exit: &TaskExit) -> TaskEvent {
         .fold(event("Terminated", &message), |event, (name, value)| {
             with(event, name, value)
         })
+}
+
+/// Returns the words for a check. One without a name of its own is named after its service.
+fn check_name(result: &CheckResult) -> String {
+    match result.check.as_str() {
+        "healthcheck" => "The health check".to_owned(),
+        name if name.starts_with("service: ") => format!("The check of the service {:?}", result.service),
+        name => format!("The check {name:?}"),
+    }
+}
+
+/// Returns the event of a check that has begun to fail, with the start of its output.
+pub(super) fn check_failed(result: &CheckResult) -> TaskEvent {
+    let mut message = format!("{} fails", check_name(result));
+    if result.status_code != 0 {
+        message += &format!(" with HTTP status {}", result.status_code);
+    }
+    let words: Vec<&str> = result.output.trim_start_matches("nomad: ").split_whitespace().collect();
+    if !words.is_empty() {
+        message += ": ";
+        message.extend(words.join(" ").chars().take(CHECK_OUTPUT_CHARS_MAX));
+    }
+    with(event(CHECK_FAILED_EVENT, &message), CHECK_ID_DETAIL, &result.id)
+}
+
+/// Returns the event of a check that passes after it has failed.
+pub(super) fn check_passed(result: &CheckResult) -> TaskEvent {
+    let message = format!("{} passes again", check_name(result));
+    with(event(CHECK_PASSED_EVENT, &message), CHECK_ID_DETAIL, &result.id)
 }
 
 #[cfg(test)]

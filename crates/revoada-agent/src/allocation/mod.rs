@@ -115,7 +115,7 @@ impl AllocationRunner {
         drop(self.board.subscribe().wait_for(condition).await);
     }
 
-    fn context(&self) -> Arc<AllocationContext> {
+    pub fn context(&self) -> Arc<AllocationContext> {
         Arc::clone(&self.board.borrow().context)
     }
 

@@ -238,7 +238,7 @@ impl TaskRunner {
             };
             match rendered {
                 RenderedTemplates::Written { env, .. } => return Ok(env),
-                RenderedTemplates::Missing(names) => self.note("Template", &format!("Missing: {}", names.join(", "))),
+                RenderedTemplates::Missing(names) => self.note_missing(&names),
             }
             is_missing = true;
         }
@@ -271,12 +271,15 @@ impl TaskRunner {
                     self.of
                         .change(&mut |board| board.task_mut(&self.name).changed_templates.clear());
                 }
-                Ok(RenderedTemplates::Missing(names)) => {
-                    self.note("Template", &format!("Missing: {}", names.join(", ")))
-                }
+                Ok(RenderedTemplates::Missing(names)) => self.note_missing(&names),
                 Err(error) => self.note("Template", &error.message),
             }
         }
+    }
+
+    /// Adds the event of a task whose templates need values that do not exist yet.
+    fn note_missing(&self, names: &[String]) {
+        self.note("Template", &format!("Waiting for {}", names.join(", ")));
     }
 
     async fn act_on(&self, changed: &[&TaskTemplate], is_overdue: bool, running: &RunningTask) {

@@ -16,6 +16,7 @@ use crate::hooks::HookList;
 use crate::hooks::volumes::NodeVolumes;
 use crate::processes::ProcessDriver;
 use crate::settings::AgentSettings;
+use crate::usage::NodeUsage;
 
 /// The parts of an agent that its runners share.
 pub(crate) struct AgentShared {
@@ -33,6 +34,8 @@ pub(crate) struct AgentShared {
     pub volumes: Arc<NodeVolumes>,
     /// The pauses of its containers for backups.
     pub pauses: PauseGate,
+    /// The measurements of its tasks and its machine.
+    pub usage: NodeUsage,
     /// Its hooks.
     pub hooks: HookList,
     /// Its runners. Nobody takes this lock while looking at a runner's board.

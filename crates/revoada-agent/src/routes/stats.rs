@@ -1,4 +1,4 @@
-//! The resources that an allocation and the machine use. They are measured twice for each request, and never in between.
+//! The resources that an allocation and the machine use. For Nomad's routes they are measured twice for each request.
 
 use std::path::Path;
 
@@ -11,7 +11,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::AllocationHost;
 use super::limits::{MEASURE_TIME_MAX, SAMPLE_TIME};
-use super::request::{ClientAnswer, json_answer, on_disk};
+use super::request::{ClientAnswer, ClientQuery, json_answer, on_disk};
+use crate::NodeAgent;
 use crate::clock::unix_time_ns;
 use crate::driver::RunningTask;
 use crate::task::AllocationContext;
@@ -81,6 +82,16 @@ pub(super) async fn of_allocation(host: &dyn AllocationHost, of: &AllocationCont
         tasks.insert(task.task.spec.name.clone(), fields);
     }
     json_answer(&json!({"ResourceUsage": usage_json(sum, core_mhz), "Tasks": tasks, "Timestamp": unix_time_ns()}))
+}
+
+/// Answers with the last measurements of all tasks. Those of the job `history` in `namespace` have their history.
+pub(super) fn of_tasks(agent: &NodeAgent, query: &ClientQuery) -> Response {
+    let wanted = query.text("namespace").zip(query.text("history"));
+    let is_wanted = |of: &AllocationContext| wanted == Some((&*of.allocation.job.namespace, &*of.allocation.job.name));
+    let mut runners = agent.shared().all_runners();
+    runners.retain(|runner| is_wanted(&runner.context()));
+    let usage = &agent.shared().usage;
+    json_answer(&json!(usage.tasks(&|id| runners.iter().any(|runner| runner.id == id))))
 }
 
 /// Answers with the usage of the machine.

@@ -110,11 +110,7 @@ impl<'a> TemplateSources<'a> {
 
     pub fn required_variable(&self, name: &str) -> Evaluated {
         let Some(variable) = self.variable(name)? else {
-            self.wait_for(format!(
-                "nomad.var.block({}@{})",
-                self.own_path(name)?,
-                self.namespace()
-            ));
+            self.wait_for(format!("the secrets in the variable {}", self.own_path(name)?));
             return Ok(GoValue::Nil);
         };
         Ok(items_of(variable))
@@ -126,7 +122,7 @@ impl<'a> TemplateSources<'a> {
         let paths = self.paths.iter().rev().filter(|path| path.starts_with(prefix));
         let found: Vec<GoValue> = paths.filter_map(|path| self.stored(path)).map(metadata_of).collect();
         if waits && found.is_empty() {
-            self.wait_for(format!("nomad.var.list({prefix}@{})", self.namespace()));
+            self.wait_for(format!("a variable whose path begins with {prefix:?}"));
         }
         Ok(GoValue::list(found))
     }
@@ -146,8 +142,8 @@ impl<'a> TemplateSources<'a> {
         let value = self.key(key)?;
         match (value, key.starts_with("nomad/jobs/")) {
             (Some(_), _) => {}
-            (None, true) => self.wait_for(format!("kv.block({key})")),
-            (None, false) => self.wait_for(format!("kv.block({key}), an item of the variable {}", self.paths[2])),
+            (None, true) => self.wait_for(format!("the key {key}")),
+            (None, false) => self.wait_for(format!("the key {key} in the variable {}", self.paths[2])),
         }
         Ok(value.unwrap_or_default().into())
     }

@@ -221,7 +221,7 @@ fn a_task_reads_its_own_variables_and_services() {
         ),
         (
             r#"{{ (nomadVar "nomad/jobs/web/g/t").a | toUpper }}"#,
-            "missing nomad.var.block(nomad/jobs/web/g/t@default)",
+            "missing the secrets in the variable nomad/jobs/web/g/t",
         ),
         (
             r#"{{ range nomadService "db" }}{{ .Port }}{{ .Tags.Contains "main" }} {{ end }}{{ nomadServices }}"#,

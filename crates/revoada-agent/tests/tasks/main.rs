@@ -492,7 +492,7 @@ tests! {
         let text = r#"V={{ with nomadVar "nomad/jobs" }}{{ .v }}{{ end }}"#;
         let template = json!({"EmbeddedTmpl": text, "DestPath": "secrets/env", "Envvars": true, "ChangeMode": "restart"});
         let id = bench.run("service", &[task("t", "echo $V; exec sleep 100", json!({"Templates": [template]}))]);
-        bench.until(id, |state| says(state, "t", "Missing: ")).await;
+        bench.until(id, |state| says(state, "t", "Waiting for the secrets in the variable nomad/jobs")).await;
         for (number, value) in ["one", "two"].into_iter().enumerate() {
             let (key, items) = (NamespacedName::new("default", "nomad/jobs"), [("v".to_owned(), value.to_owned())].into());
             bench.assignment.variables = vec![JobVariable { key, items, ..Default::default() }.into()];

@@ -125,7 +125,7 @@ impl NodeServices {
                 audit: working.audit,
             },
             admin: working.member.admin.clone(),
-            metrics: working.metrics,
+            metrics: host.metrics,
             stopping: stopping.subscribe(),
             spool: node.start.spool.clone(),
             routes,

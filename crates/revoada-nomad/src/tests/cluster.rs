@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use crate::{JobsCluster, JobsMember, JobsUnavailable, NomadApi, WorkFailure};
 
 pub const NODE: WorkId = WorkId(0xabc << 116);
-const NOW_NS: u64 = 1_800_000_000_000_000_000;
+pub const NOW_NS: u64 = 1_800_000_000_000_000_000;
 
 pub struct MemoryJobsCluster {
     states: watch::Sender<Arc<WorkState>>,

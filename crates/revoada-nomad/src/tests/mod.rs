@@ -2,6 +2,7 @@
 
 mod cluster;
 mod permissions;
+mod reports;
 mod volumes;
 
 use axum::http::StatusCode;

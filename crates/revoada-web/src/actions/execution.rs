@@ -6,6 +6,7 @@
 use axum::http::Method;
 use axum::response::{IntoResponse as _, Redirect, Response};
 use revoada_client::departure::departure_path;
+use revoada_client::job_reports::VersionReport;
 use revoada_client::nomad_answers::Allocation;
 use revoada_client::versions::UndoneChange;
 use revoada_client::{Failure, PathBuilder};
@@ -15,6 +16,7 @@ use revoada_core::text::counted;
 use revoada_store::admin::departure::{Departure, DepartureProgress};
 use revoada_store::admin::kubernetes::KUBERNETES_NODES_PATH;
 use revoada_store::admin::{GrantedRoleRequest, RoleRequest};
+use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use super::PageAction;
@@ -61,6 +63,16 @@ async fn execute(calls: &PageCalls, action: &PageAction) -> Result<String, Failu
             restart_allocation(calls, job, id).await?;
             Ok("Restarted 1 allocation.".to_owned())
         }
+        PageAction::RollBack { job, from, to } => {
+            rollback_target(calls, job, *from, *to).await?;
+            let body = json!({"JobID": job.name, "JobVersion": to, "EnforcePriorVersion": from});
+            calls.put(&job.path(&["revert"]).build(), &body).await?;
+            Ok(format!(
+                "Version {to} of {} is rolling out again, as version {}.",
+                job.name,
+                from + 1
+            ))
+        }
         PageAction::Undo(resource, revision) => {
             let path = undo_path(resource, revision).build();
             let undone: UndoneChange = parse(calls.change(Method::POST, &path).await?).await?;
@@ -74,6 +86,33 @@ async fn execute(calls: &PageCalls, action: &PageAction) -> Result<String, Failu
             calls.change(Method::DELETE, &path.build()).await?;
             Ok(format!("{resource} is deleted."))
         }
+    }
+}
+
+/// Reads the version `to` with its differences from the newest one, and refuses a rollback that cannot work.
+pub async fn rollback_target(
+    calls: &PageCalls,
+    job: &JobAddress,
+    from: u64,
+    to: u64,
+) -> Result<VersionReport, Failure> {
+    let path = job.report_path(&["versions"]).parameter("from", Some(from));
+    let versions: Vec<VersionReport> = calls.read(&path.build()).await?;
+    if versions.first().is_none_or(|newest| newest.version != from) {
+        let message = format!(
+            "{} has changed since version {from}: look at its versions again",
+            job.name
+        );
+        return Err(Failure::new(ErrorKind::Conflict, message));
+    }
+    let target = versions.into_iter().find(|one| one.version == to);
+    let target = target.ok_or_else(|| Failure::new(ErrorKind::NotFound, format!("version {to} is no longer kept")))?;
+    match &target.obstacle {
+        Some(obstacle) => Err(Failure::new(
+            ErrorKind::Conflict,
+            format!("cannot return to version {to}: {obstacle}"),
+        )),
+        None => Ok(target),
     }
 }
 

@@ -46,6 +46,12 @@ pub enum PageAction {
     StopJob(JobAddress),
     RestartJob(JobAddress),
     RestartAllocation(JobAddress, String),
+    /// Submits the version `to` again, unless the newest one is no longer `from`.
+    RollBack {
+        job: JobAddress,
+        from: u64,
+        to: u64,
+    },
     Undo(ResourceRef, String),
     Delete(ResourceRef, String),
 }
@@ -53,7 +59,16 @@ pub enum PageAction {
 impl PageAction {
     fn parse(query: &PageQuery) -> Result<Self, Failure> {
         let (job, revision) = (JobAddress::of(query), query.get("revision").to_owned());
+        let version = |name: &str| {
+            let number = query.get(name).parse();
+            number.map_err(|_| Failure::new(ErrorKind::Invalid, "a rollback needs the numbers of two versions"))
+        };
         Ok(match query.get("do") {
+            "roll-back" => Self::RollBack {
+                job,
+                from: version("from")?,
+                to: version("to")?,
+            },
             "stop-job" => Self::StopJob(job),
             "restart-job" => Self::RestartJob(job),
             "restart-allocation" => Self::RestartAllocation(job, query.get("allocation").to_owned()),
@@ -76,6 +91,14 @@ impl PageAction {
             Self::RestartAllocation(job, id) => {
                 job.link(ACTION_PATH, &[("do", "restart-allocation"), ("allocation", id)])
             }
+            Self::RollBack { job, from, to } => job.link(
+                ACTION_PATH,
+                &[
+                    ("do", "roll-back"),
+                    ("from", &from.to_string()),
+                    ("to", &to.to_string()),
+                ],
+            ),
             Self::Undo(of, revision) => resource_link(ACTION_PATH, of, &[("do", "undo"), ("revision", revision)]),
             Self::Delete(of, revision) => resource_link(ACTION_PATH, of, &[("do", "delete"), ("revision", revision)]),
         }
@@ -85,7 +108,10 @@ impl PageAction {
     fn subject_link(&self) -> String {
         match self {
             Self::Node(_, node) => link("/ui/node", &[("name", node)]),
-            Self::StopJob(job) | Self::RestartJob(job) | Self::RestartAllocation(job, _) => job.link("/ui/job", &[]),
+            Self::StopJob(job)
+            | Self::RestartJob(job)
+            | Self::RestartAllocation(job, _)
+            | Self::RollBack { job, .. } => job.link("/ui/job", &[]),
             Self::Undo(of, _) | Self::Delete(of, _) => resource_link("/ui/resource", of, &[]),
         }
     }
@@ -95,6 +121,7 @@ impl PageAction {
             Self::Node(_, node) => node.clone(),
             Self::StopJob(job) | Self::RestartJob(job) => format!("the job {}", job.name),
             Self::RestartAllocation(job, id) => format!("the allocation {} of {}", id.get(..8).unwrap_or(id), job.name),
+            Self::RollBack { job, to, .. } => format!("{} to version {to}", job.name),
             Self::Undo(of, _) => format!("the last change of {of}"),
             Self::Delete(of, _) => of.to_string(),
         }
@@ -118,6 +145,10 @@ impl PageAction {
             }
             Self::StopJob(_) => ("Stop", "Stops all its tasks; its volumes are kept."),
             Self::RestartJob(_) | Self::RestartAllocation(..) => ("Restart", "Restarts its running tasks in place."),
+            Self::RollBack { .. } => (
+                "Roll back",
+                "Deploys that version again, as a new one. Secrets and the data in volumes stay as they are.",
+            ),
             Self::Undo(..) => ("Undo", "Reverts it to its previous version."),
             Self::Delete(..) => ("Delete", "Deletes it from the cluster."),
         }
@@ -144,6 +175,11 @@ impl PageAction {
                 let options = [("-n", job.namespace_option()), ("--alloc", id.get(..8).unwrap_or(id))];
                 command("revoada job restart", &[&job.name], &options)
             }
+            Self::RollBack { job, to, .. } => command(
+                "revoada job rollback",
+                &[&job.name, &to.to_string()],
+                &[("-n", job.namespace_option())],
+            ),
             Self::Undo(of, revision) => resource_command("revoada undo", of, revision),
             Self::Delete(of, revision) => resource_command("revoada delete", of, revision),
         }
@@ -155,7 +191,7 @@ impl PageAction {
             Self::Node(RoleRequest::Remove, _) => on_nodes(AccessVerb::Delete),
             Self::Node(..) => on_nodes(AccessVerb::Update),
             Self::StopJob(job) => standing.require(&job.request(AccessVerb::Delete)),
-            Self::RestartJob(job) | Self::RestartAllocation(job, _) => {
+            Self::RestartJob(job) | Self::RestartAllocation(job, _) | Self::RollBack { job, .. } => {
                 standing.require(&job.request(AccessVerb::Update))
             }
             // The undo of a deletion creates.
@@ -194,6 +230,25 @@ pub struct ActionList {
 }
 
 impl HtmlSafe for ActionList {}
+
+/// Buttons in one row. Their questions show the effect and the command.
+#[derive(Template)]
+#[template(path = "action_bar.html")]
+pub struct ActionBar {
+    buttons: Vec<ActionButton>,
+    /// The reason why the first button that is disabled is so.
+    obstacle: Option<String>,
+}
+
+impl HtmlSafe for ActionBar {}
+
+impl ActionBar {
+    pub fn of(visit: &PageVisit, actions: &[PageAction]) -> Self {
+        let ActionList { buttons } = ActionList::of(visit, actions);
+        let obstacle = buttons.iter().find_map(|button| button.obstacle.clone());
+        Self { buttons, obstacle }
+    }
+}
 
 impl ActionList {
     pub fn of(visit: &PageVisit, actions: &[PageAction]) -> Self {
@@ -237,6 +292,10 @@ pub async fn ask(visit: &PageVisit) -> Result<PageView, Failure> {
         let planned: UndoneChange = parse(planned.into_body()).await?;
         *revision = planned.undone_revision.to_string();
         differences = Some(DifferenceList::of(&planned.differences));
+    }
+    if let PageAction::RollBack { job, from, to } = &action {
+        let target = execution::rollback_target(&visit.request.calls, job, *from, *to).await?;
+        differences = target.differences.as_ref().map(DifferenceList::of);
     }
     let (label, effect) = action.words();
     let question = ActionQuestion {

@@ -267,5 +267,5 @@ async fn a_node_is_not_removed_while_it_has_the_last_copy_of_a_file() {
 async fn the_kind_of_the_api_decides_whether_there_are_jobs_and_not_its_name() {
     let rig = PageRig::of(5);
     rig.cluster.status.lock().cluster.id = "nomad/homelab-3node/cluster-3m-nw".to_owned();
-    assert_has(&rig.as_root().await.page("/ui/jobs").await, &["revoada up --api nomad"]);
+    assert_has(&rig.as_root().await.page("/ui/jobs").await, &["revoada up --api jobs"]);
 }

@@ -1,89 +1,73 @@
-//! One job: its groups, its allocations with their tasks, and everything that keeps a part of it from running.
+//! One job: its summary and actions, its problems, its groups with their replicas, and its versions.
 //!
 //! Rejected: a view for each allocation, which puts one more click before its log.
 
-use std::cmp::Reverse;
-
 use askama::Template;
 use revoada_client::Failure;
-use revoada_client::nomad_answers::{Allocation, Deployment, Evaluation, Job, JobSummary};
-use revoada_core::text::counted;
+use revoada_client::job_reports::{JobReport, UsageReport, VersionReport};
 
-use super::jobs::{job_badge, read_nomad, state_badge};
+use super::applications::{LastDeployment, read_aside, read_nomad, state_badge};
+use super::job_group::GroupCard;
+use super::job_versions::{self, VersionList};
 use super::problems::{PageProblem, ProblemList};
-use crate::actions::{ActionList, PageAction};
-use crate::limits::SENTENCE_CHARS_MAX;
-use crate::parts::{ListPager, PageTime, StateBadge};
+use crate::actions::{ActionBar, PageAction};
+use crate::calls::nomad_path;
+use crate::parts::{ListPager, StateBadge};
 use crate::paths::JobAddress;
-use crate::query::link;
-use crate::text::cut;
 use crate::visit::{PageView, PageVisit, ViewUpdates};
-
-struct TaskRow {
-    name: String,
-    log: String,
-    /// Its restarts, and its last event if it is not simply running.
-    remark: String,
-}
-
-struct AllocationRow {
-    id: String,
-    name: String,
-    node: String,
-    node_href: String,
-    state: StateBadge,
-    created: PageTime,
-    tasks: Vec<TaskRow>,
-    restart: Option<PageAction>,
-}
 
 #[derive(Template)]
 #[template(path = "job.html")]
-struct JobPage {
+struct JobPage<'a> {
+    job: &'a JobReport,
     state: StateBadge,
-    facts: Vec<(String, String)>,
+    deployment: LastDeployment,
+    addresses: Vec<&'a str>,
+    actions: ActionBar,
     problems: ProblemList,
-    allocations: Vec<AllocationRow>,
+    groups: Vec<GroupCard<'a>>,
     pager: ListPager,
-    actions: ActionList,
+    versions: VersionList,
 }
 
 pub async fn show(visit: &PageVisit) -> Result<PageView, Failure> {
     let address = JobAddress::of(&visit.request.query);
     // On its own, so that a refusal is one line of the audit log.
-    let job: Job = read_nomad(visit, address.path(&[])).await?;
-    let (summary, deployment, evaluations, all) = tokio::try_join!(
-        read_nomad::<JobSummary>(visit, address.path(&["summary"])),
-        read_nomad::<Option<Deployment>>(visit, address.path(&["deployment"])),
-        read_nomad::<Vec<Evaluation>>(visit, address.path(&["evaluations"])),
-        read_nomad::<Vec<Allocation>>(visit, address.path(&["allocations"])),
-    )?;
-    let mut stubs: Vec<&Allocation> = all.iter().collect();
-    stubs.sort_by_key(|&stub| {
-        (
-            stub.has_ended().then_some(Reverse(stub.create_index)),
-            stub.name.len(),
-            &stub.name,
-        )
-    });
-    let actions = if job.stop {
-        Vec::new()
-    } else {
-        vec![
+    let mut job: JobReport = read_nomad(visit, address.report_path(&[])).await?;
+    let versions = read_nomad::<Vec<VersionReport>>(visit, address.report_path(&["versions"]));
+    let (versions, usage) = tokio::join!(versions, usage(visit, &address));
+    let versions = versions?;
+    job.add_usage(&usage);
+    let mut actions = Vec::from_iter(job_versions::previous(&address, &versions));
+    if !job.stopped {
+        actions.extend([
             PageAction::RestartJob(address.clone()),
             PageAction::StopJob(address.clone()),
-        ]
+        ]);
+    }
+    let only = visit.get("group");
+    let mut groups: Vec<_> = job
+        .groups
+        .iter()
+        .filter(|group| only.is_empty() || group.name == only)
+        .collect();
+    let pager = match only {
+        "" => ListPager::keep(&mut groups, &visit.request.query, "/ui/job"),
+        _ => ListPager::default(),
     };
     let page = JobPage {
-        state: job_badge(&job.status, job.stop),
-        facts: facts(&job, &summary, deployment),
-        problems: ProblemList::of(problems(&summary, &evaluations)),
-        pager: ListPager::keep(&mut stubs, &visit.request.query, "/ui/job"),
-        allocations: stubs
+        job: &job,
+        state: state_badge(job.state),
+        deployment: LastDeployment::of(visit, &job),
+        addresses: job.addresses(),
+        actions: ActionBar::of(visit, &actions),
+        problems: ProblemList::of(job.problems.iter().map(PageProblem::of_job).collect()),
+        groups: groups
             .into_iter()
-            .map(|stub| allocation(visit, &address, stub))
+            .map(|group| GroupCard::of(visit, &job, group, &usage))
             .collect(),
-        actions: ActionList::of(visit, &actions),
+        pager,
+        versions: VersionList::of(visit, &address, &versions),
     };
     PageView::of(
         &address.name,
@@ -93,76 +77,12 @@ pub async fn show(visit: &PageVisit) -> Result<PageView, Failure> {
     )
 }
 
-fn facts(job: &Job, summary: &JobSummary, deployment: Option<Deployment>) -> Vec<(String, String)> {
-    let known = [
-        ("Namespace", job.namespace.clone()),
-        ("Type", job.kind.clone()),
-        ("Version", job.version.to_string()),
-        ("Deployment", deployment.unwrap_or_default().status_description),
-    ];
-    let known = known.into_iter().filter(|(_, value)| !value.is_empty());
-    let groups = job.task_groups.iter().map(|group| {
-        let counts = summary.group(&group.name);
-        let counts = [
-            ("running", counts.running),
-            ("starting", counts.starting),
-            ("queued", counts.queued),
-            ("failed", counts.failed),
-            ("lost", counts.lost),
-            ("complete", counts.complete),
-        ];
-        let counts = counts.iter().filter(|(state, count)| *count > 0 || *state == "running");
-        let counts: Vec<String> = counts.map(|(state, count)| format!("{count} {state}")).collect();
-        (format!("Group {}", group.name), counts.join(", "))
-    });
-    known
-        .map(|(name, value)| (name.to_owned(), value))
-        .chain(groups)
-        .collect()
-}
-
-/// Returns the reasons why groups wait, or have no node.
-fn problems(summary: &JobSummary, evaluations: &[Evaluation]) -> Vec<PageProblem> {
-    let waiting = summary.waiting.iter();
-    let waiting = waiting.map(|(group, why)| PageProblem::new(&format!("The group {group} is waiting"), why));
-    let unplaced = summary.unplaced(evaluations).into_iter().map(|(group, metrics)| {
-        let reasons = metrics.reasons();
-        PageProblem::new(&format!("The group {group} cannot be placed"), &reasons.join("; "))
-    });
-    waiting.chain(unplaced).collect()
-}
-
-fn allocation(visit: &PageVisit, job: &JobAddress, stub: &Allocation) -> AllocationRow {
-    let (id, name, node) = (&*stub.id, &*stub.name, &*stub.node_name);
-    let state = match &*stub.client_status {
-        "running" if !stub.is_desired() => "stopping",
-        "running" if stub.healthy() == Some(false) => "unhealthy",
-        state => state,
-    };
-    let tasks = stub.task_states.iter().map(|(task, seen)| {
-        let restarts = seen.restarts;
-        let event = seen.events.last().filter(|_| !seen.is_running());
-        let event = event.map(|event| cut(&event.display_message, SENTENCE_CHARS_MAX));
-        let remarks: Vec<String> = (restarts > 0)
-            .then(|| counted(restarts, "restart", "restarts"))
-            .into_iter()
-            .chain(event)
-            .collect();
-        TaskRow {
-            name: task.clone(),
-            log: job.link("/ui/log", &[("allocation", id), ("task", task)]),
-            remark: remarks.join("; "),
-        }
-    });
-    let restart = Some(PageAction::RestartAllocation(job.clone(), id.to_owned()));
-    AllocationRow {
-        id: id.get(..8).unwrap_or(id).to_owned(),
-        name: name.strip_prefix(&format!("{}.", job.name)).unwrap_or(name).to_owned(),
-        node: node.to_owned(),
-        node_href: link("/ui/node", &[("name", node)]),
-        state: state_badge(state),
-        created: PageTime::at(stub.create_time / 1_000_000, visit.now_ms),
-        tasks: tasks.collect(),
-        restart: restart.filter(|action| matches!(state, "running" | "unhealthy") && action.obstacle(visit).is_none()),
+/// Reads the CPU and memory of a job. The view does without them if the leader does not answer.
+async fn usage(visit: &PageVisit, job: &JobAddress) -> UsageReport {
+    if !visit.has_quorum() || visit.has_read_stale() {
+        return UsageReport::default();
     }
+    let path = nomad_path(&["revoada", "usage"], &job.namespace);
+    let path = path.parameter("job", Some(&job.name)).flag("history", true);
+    read_aside(visit, path).await.unwrap_or_default()
 }

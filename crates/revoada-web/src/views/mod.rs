@@ -3,10 +3,14 @@
 //! All decisions are made in Rust, and templates only place the results. Rejected: logic in templates, whose errors point
 //! into generated code.
 
+mod applications;
 pub mod chain;
 pub mod events;
 pub mod job;
+mod job_group;
+mod job_versions;
 pub mod jobs;
+mod load;
 pub mod log;
 pub mod node;
 mod outage;
@@ -14,3 +18,4 @@ pub mod overview;
 mod problems;
 pub mod resource;
 pub mod resources;
+pub mod volumes;

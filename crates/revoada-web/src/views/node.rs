@@ -10,9 +10,11 @@ use revoada_core::text::byte_size;
 use revoada_store::admin::{NodeStatus, RoleRequest};
 
 use super::events::{self, EventRow};
+use super::load;
 use super::overview::NodeRow;
 use super::problems::{self, ProblemList};
 use crate::actions::{ActionList, PageAction};
+use crate::charts::LoadMeter;
 use crate::limits::SUMMARY_ITEMS_MAX;
 use crate::query::link;
 use crate::text::span;
@@ -25,6 +27,7 @@ struct NodePage<'a> {
     node: NodeRow<'a>,
     problems: ProblemList,
     facts: Vec<(&'static str, String)>,
+    meters: Vec<LoadMeter>,
     actions: ActionList,
     events: Vec<EventRow>,
     outage: String,
@@ -35,7 +38,7 @@ pub async fn show(visit: &PageVisit) -> Result<PageView, Failure> {
     let (name, status) = (visit.get("name"), &visit.status);
     let trusted = status.nodes.iter().find(|node| node.name == name);
     let untrusted = status.untrusted.iter().find(|node| node.name == name);
-    let (node, facts, state) = match (trusted, untrusted) {
+    let (node, mut facts, state) = match (trusted, untrusted) {
         (Some(node), _) => {
             let roles = (visit.request.page.dependencies.roles)();
             (NodeRow::of(visit, node, &roles), facts(node), node.state)
@@ -63,13 +66,17 @@ pub async fn show(visit: &PageVisit) -> Result<PageView, Failure> {
     let actions: Vec<_> = requests
         .map(|request| PageAction::Node(request, name.to_owned()))
         .collect();
-    let all = events::read_if_allowed(visit).await;
+    let asked = Vec::from_iter(node.is_alive().then_some(name));
+    let (all, loads) = tokio::join!(events::read_if_allowed(visit), load::read(visit, &asked));
+    let load = loads.get(name);
+    facts.splice(..0, load.map(|load| ("Allocations", load.allocations.to_string())));
     let own = all.iter().filter(|event| event.node == name);
     let page = NodePage {
         visit,
         node,
         problems: ProblemList::of(trusted.map(|node| problems::of_node(visit, node)).unwrap_or_default()),
         facts,
+        meters: load.map(LoadMeter::pair).unwrap_or_default(),
         actions: ActionList::of(visit, &actions),
         events: events::rows(visit, own.take(SUMMARY_ITEMS_MAX)),
         outage: link("/ui/", &[("dies", name)]),
@@ -93,7 +100,7 @@ fn facts(node: &NodeStatus) -> Vec<(&'static str, String)> {
             "Log",
             replicates.then(|| format!("at entry {}, {} behind", node.applied, node.lag)),
         ),
-        ("Memory", node.rss_bytes.map(byte_size)),
+        ("Own memory", node.rss_bytes.map(byte_size)),
         ("Free disk", node.disk_free_bytes.map(byte_size)),
         ("Key", Some(node.id.to_string())),
     ];

@@ -17,7 +17,7 @@ use revoada_sim::fleet::{OutageEvent, OutageForecast, OutageStep, RunningCluster
 use revoada_store::admin::ClusterStatus;
 use serde_json::Value;
 
-use super::jobs::{read_nomad, runs_jobs};
+use super::applications::{read_nomad, runs_jobs};
 use crate::calls::{nomad_path, off_thread};
 use crate::limits::{READ_WITHIN, SUMMARY_ITEMS_MAX};
 use crate::parts::{PageProse, PageTone};

@@ -1,23 +1,27 @@
-//! The first view: the state of the cluster, its problems, and who holds which role since when.
+//! The first view: the applications, the problems, the state of the cluster, and the nodes with their roles and load.
 //!
-//! Its size does not grow with the cluster: it has one page of nodes, and reads no resources. Rejected: all nodes in one
+//! Its size does not grow with the cluster: it has a few applications and one page of nodes. Rejected: all nodes in one
 //! table, which is a quarter of a megabyte for a thousand.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use askama::Template;
 use axum::http::Method;
 use revoada_client::Failure;
+use revoada_client::job_reports::{JobReport, NodeLoad};
 use revoada_core::roles::{MemberLiveness, NodeState, Roles};
 use revoada_core::text::counted;
 use revoada_store::admin::untrusted::UntrustedNodeStatus;
 use revoada_store::admin::{HealthReport, NodeStatus, QuorumState};
 
+use super::applications::{self, JobTable};
 use super::events::{self, EventRow};
+use super::load;
 use super::outage::{self, OutagePanel};
 use super::problems::{self, ProblemList};
 use crate::calls::parse;
-use crate::limits::{READ_WITHIN, RECENT_EVENTS, ROWS_MAX};
+use crate::charts::LoadMeter;
+use crate::limits::{READ_WITHIN, RECENT_EVENTS, ROWS_MAX, SUMMARY_ITEMS_MAX};
 use crate::parts::{ListPager, PageTime, PageTone, StateBadge};
 use crate::query::link;
 use crate::visit::{PageView, PageVisit, ViewUpdates};
@@ -61,6 +65,10 @@ impl<'a> NodeRow<'a> {
             state: node.state,
             membership: node.membership,
         }
+    }
+
+    pub fn is_alive(&self) -> bool {
+        self.membership == MemberLiveness::Alive
     }
 
     pub fn href(&self) -> String {
@@ -117,6 +125,11 @@ struct OverviewPage<'a> {
     headline: String,
     tiles: Vec<OverviewTile>,
     problems: ProblemList,
+    /// The first applications; none if the cluster runs no jobs, or they could not be read.
+    applications: Option<JobTable>,
+    further_applications: usize,
+    /// None if the table of nodes has no column for it.
+    loads: Option<BTreeMap<String, NodeLoad>>,
     filter: &'a str,
     nodes: Vec<NodeRow<'a>>,
     pager: ListPager,
@@ -131,17 +144,31 @@ impl OverviewPage<'_> {
     fn dies(&self, node: &NodeRow<'_>) -> bool {
         self.dying.contains(node.name)
     }
+
+    fn meters(&self, node: &NodeRow<'_>) -> Vec<LoadMeter> {
+        let load = self.loads.as_ref().and_then(|loads| loads.get(node.name));
+        load.map(LoadMeter::pair).unwrap_or_default()
+    }
 }
 
 pub async fn show(visit: &PageVisit) -> Result<PageView, Failure> {
     let dying: BTreeSet<&str> = visit.request.query.all("dies").into_iter().collect();
-    let (health, events, outage) = tokio::join!(
+    let mut nodes = rows(visit);
+    let pager = ListPager::keep(&mut nodes, &visit.request.query, "/ui/");
+    let alive: Vec<&str> = nodes
+        .iter()
+        .filter(|node| node.is_alive())
+        .map(|node| node.name)
+        .collect();
+    let (health, applications, loads, events, outage) = tokio::join!(
         health(visit),
+        applications::read(visit),
+        load::read(visit, &alive),
         events::read_if_allowed(visit),
         outage::forecast(visit, &dying)
     );
     let health = health.as_ref().map(Result::as_deref);
-    let problems = problems::of_cluster(visit, health);
+    let problems = problems::of_cluster(visit, health, applications.as_ref());
     let (tone, headline) = match (visit.status.cluster.state, problems.count) {
         (QuorumState::NoQuorum, _) => (PageTone::Bad, "The cluster has no quorum".to_owned()),
         (QuorumState::Forming, _) => (PageTone::Warn, "The cluster is bootstrapping".to_owned()),
@@ -154,15 +181,21 @@ pub async fn show(visit: &PageVisit) -> Result<PageView, Failure> {
             ),
         ),
     };
-    let mut nodes = rows(visit);
-    let pager = ListPager::keep(&mut nodes, &visit.request.query, "/ui/");
+    let mut applications = applications.and_then(Result::ok);
+    let tiles = tiles(visit, health.and_then(Result::ok), applications.as_deref());
+    let further = applications
+        .as_mut()
+        .map(|all| all.split_off(all.len().min(SUMMARY_ITEMS_MAX)));
     let is_elsewhere = |name: &&str| nodes.iter().all(|node| node.name != *name);
     let page = OverviewPage {
         visit,
         tone,
         headline,
-        tiles: tiles(visit, health.and_then(Result::ok)),
+        tiles,
         problems,
+        applications: applications.map(|first| JobTable::of(visit, "Application", &first)),
+        further_applications: further.map_or(0, |further| further.len()),
+        loads: load::is_shown(visit).then_some(loads),
         filter: visit.get("filter"),
         dying_elsewhere: dying.iter().copied().filter(is_elsewhere).collect(),
         nodes,
@@ -211,7 +244,7 @@ fn rows(visit: &PageVisit) -> Vec<NodeRow<'_>> {
     rows
 }
 
-fn tiles(visit: &PageVisit, health: Option<&HealthReport>) -> Vec<OverviewTile> {
+fn tiles(visit: &PageVisit, health: Option<&HealthReport>, applications: Option<&[JobReport]>) -> Vec<OverviewTile> {
     let (status, cluster) = (&visit.status, &visit.status.cluster);
     let redundancy = &cluster.redundancy;
     let liveness = status.nodes.iter().map(|node| node.membership);
@@ -247,10 +280,17 @@ fn tiles(visit: &PageVisit, health: Option<&HealthReport>) -> Vec<OverviewTile> 
             format!("{alive} of {}", status.nodes.len() + status.untrusted.len()),
             "alive".to_owned(),
         ),
-        tile(
-            "Resources",
-            health.map_or_else(|| "unknown".to_owned(), |health| health.resource_count.to_string()),
-            format!("revision {}", cluster.revision),
-        ),
+        match applications {
+            Some(all) => {
+                let sum = |count: fn(&JobReport) -> u64| all.iter().map(count).sum::<u64>();
+                let replicas = format!("{} of {}", sum(JobReport::healthy), sum(JobReport::desired));
+                tile("Replicas", replicas, "healthy".to_owned())
+            }
+            None => tile(
+                "Resources",
+                health.map_or_else(|| "unknown".to_owned(), |health| health.resource_count.to_string()),
+                format!("revision {}", cluster.revision),
+            ),
+        },
     ]
 }

@@ -5,17 +5,21 @@
 use askama::Template;
 use askama::filters::HtmlSafe;
 use revoada_client::Failure;
+use revoada_client::job_reports::{JobProblem, JobReport, ProblemKind};
 use revoada_core::roles::MemberLiveness;
 use revoada_store::HealthCheck;
 use revoada_store::admin::{HealthReport, NodeStatus, QuorumState};
 
 use crate::limits::SUMMARY_ITEMS_MAX;
 use crate::parts::{PageProse, PageTime};
+use crate::paths::JobAddress;
 use crate::text::{listed, sentence};
 use crate::visit::PageVisit;
 
 pub struct PageProblem {
     title: String,
+    /// The view of its subject, unless that is the present one.
+    href: Option<String>,
     since: PageTime,
     remedy: PageProse,
 }
@@ -24,8 +28,25 @@ impl PageProblem {
     pub fn new(title: &str, remedy: &str) -> Self {
         Self {
             title: title.to_owned(),
+            href: None,
             since: PageTime::default(),
             remedy: PageProse::new(remedy),
+        }
+    }
+
+    /// Returns a problem of a job, for the job's own view.
+    pub fn of_job(problem: &JobProblem) -> Self {
+        let remedy = match problem.kind {
+            // Its reason ends in the command that helps.
+            ProblemKind::Waiting => return Self::new(&problem.summary, &problem.detail),
+            ProblemKind::Unplaced => "It starts as soon as a node fits.",
+            ProblemKind::Unreachable => "Check that machine.",
+            ProblemKind::DeployFailed => "Deploy a corrected version, or roll back.",
+            _ => "Read its log, and roll back if a new version is the cause.",
+        };
+        match &*problem.detail {
+            "" => Self::new(&problem.summary, remedy),
+            detail => Self::new(&problem.summary, &format!("{} {remedy}", sentence(detail))),
         }
     }
 }
@@ -67,8 +88,21 @@ pub fn of_node(visit: &PageVisit, node: &NodeStatus) -> Vec<PageProblem> {
     down.chain(held).collect()
 }
 
-/// Lists the problems by the health checks or, without those, by the warnings of the status.
-pub fn of_cluster(visit: &PageVisit, health: Option<Result<&HealthReport, &Failure>>) -> ProblemList {
+fn of_application(job: &JobReport) -> impl Iterator<Item = PageProblem> {
+    job.problems.iter().map(|problem| PageProblem {
+        title: format!("{}: {}", job.qualified_name(), problem.summary),
+        href: Some(JobAddress::new(&job.name, &job.namespace).link("/ui/job", &[])),
+        ..PageProblem::of_job(problem)
+    })
+}
+
+/// Lists the problems by the health checks or, without those, by the warnings of the status; and then those of the
+/// applications.
+pub fn of_cluster(
+    visit: &PageVisit,
+    health: Option<Result<&HealthReport, &Failure>>,
+    applications: Option<&Result<Vec<JobReport>, Failure>>,
+) -> ProblemList {
     let status = &visit.status;
     let mut problems: Vec<PageProblem> = quorum(visit).into_iter().collect();
     if let Some(Err(failure)) = health {
@@ -95,6 +129,14 @@ pub fn of_cluster(visit: &PageVisit, health: Option<Result<&HealthReport, &Failu
         let remedy =
             "`revoada upgrade status` shows what it is waiting for, and `revoada upgrade finish` completes it.";
         problems.push(PageProblem::new("An upgrade is not finished", remedy));
+    }
+    match applications {
+        Some(Ok(applications)) => problems.extend(applications.iter().flat_map(of_application)),
+        Some(Err(failure)) if visit.has_quorum() => problems.push(PageProblem::new(
+            "The state of the applications is unknown",
+            &sentence(&failure.message),
+        )),
+        _ => {}
     }
     ProblemList::of(problems)
 }

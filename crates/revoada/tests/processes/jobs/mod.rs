@@ -7,6 +7,7 @@ mod drains;
 mod exclusive;
 mod files;
 mod mistakes;
+mod monitoring;
 mod nomad;
 mod pods;
 pub mod rig;

@@ -139,7 +139,7 @@ async fn reads_a_log(rig: &WebRig) {
     );
     rig.jobs.submit(rig.node, &raw_job("clock", &script)).await;
     rig.open("/ui/jobs").await;
-    browser.shows("tbody", "1 running").await;
+    browser.shows("tbody", "1 of 1 healthy").await;
     rig.inspect("jobs").await;
     browser.click("tbody a").await;
     browser.shows("#allocations", "Restart").await;
@@ -153,16 +153,20 @@ async fn reads_a_log(rig: &WebRig) {
     rig.open("/ui/job?name=clock").await;
     browser.click("#allocations [data-asks]").await;
     browser.click("dialog .primary").await;
-    browser.shows("#allocations", "1 restart").await;
-    let shown = "return document.querySelector('.task + small').textContent === '1 restart'
-        && document.querySelector('.restart code').textContent";
-    let command = browser.yields(shown).await;
+    browser.shows("#allocations .restarts", "1").await;
+    browser.shows("#allocations", "healthy").await;
+    browser.click("#allocations [data-asks]").await;
+    let command = browser
+        .yields("return document.querySelector('dialog[open] code')?.textContent")
+        .await;
     let command = command.as_str().unwrap();
     assert!(command.starts_with("revoada job restart clock --alloc "), "{command}");
+    browser.press(ESCAPE).await;
     rig.run(command.trim_start_matches("revoada "));
-    browser.shows("#allocations", "2 restarts").await;
+    browser.shows("#allocations .restarts", "2").await;
+    rolls_back_a_crashing_version(rig).await;
     let node = browser
-        .yields("return document.querySelector('#allocations td a').textContent")
+        .yields("return document.querySelector('#allocations .node a').textContent")
         .await;
     rig.open(&format!("/ui/?dies={}", node.as_str().unwrap())).await;
     browser.shows("#outage", "1 allocation of clock").await;
@@ -179,6 +183,27 @@ async fn reads_a_log(rig: &WebRig) {
         audit.contains("clock").then_some(()).ok_or(audit)
     })
     .await;
+}
+
+/// Ends on the page of the job, with one replica that runs.
+async fn rolls_back_a_crashing_version(rig: &WebRig) {
+    let (browser, mut crashing) = (&rig.browser, raw_job("clock", "exit 3"));
+    crashing["TaskGroups"][0]["RestartPolicy"] = json!({"Attempts": 1_000, "Delay": 0, "Mode": "delay"});
+    rig.jobs.submit(rig.node, &crashing).await;
+    rig.open("/ui/").await;
+    browser.shows("#problems", "clock: g is in a crash loop").await;
+    browser.shows("#applications", "0 of 1 healthy").await;
+    browser.shows("#nodes .load", "CPU").await;
+    rig.open("/ui/job?name=clock").await;
+    browser.shows("#version-1 ins", "exit 3").await;
+    browser.click("#action-Roll-back a").await;
+    browser.shows("dialog del", "exit 3").await;
+    browser.click("dialog .primary").await;
+    browser
+        .shows("#result", "Version 0 of clock is rolling out again")
+        .await;
+    browser.shows("#facts", "1 of 1").await;
+    browser.shows("#allocations .chart", "CPU").await;
 }
 
 async fn a_viewer_only_looks(rig: &WebRig) {

@@ -155,7 +155,9 @@ Example:
     /// Lists and manages the volumes of jobs
     Volume(commands::volume::VolumeArguments),
 
-    /// Shows nodes, roles and how many failures the cluster tolerates
+    /// Lists the services with their state, node, CPU and memory
+    Ps(commands::ps::PsArguments),
+    /// Shows the applications, the nodes and their problems
     #[command(after_help = "\
 Examples:
   revoada status
@@ -169,11 +171,13 @@ addresses, processes and memory of the nodes.")]
     #[command(after_help = "\
 Examples:
   revoada health
-  revoada health -o json        for monitoring")]
+  revoada health -o json        for monitoring
+
+A problem of an application is a warning, and does not change the exit code.")]
     Health,
     /// Shows role changes, or the recent versions of a resource
     History(commands::history::HistoryArguments),
-    /// Shows what happened to the nodes: failures, leaders, full disks
+    /// Shows failures of nodes, crashes, failing checks and deployments
     Events(commands::events::EventsArguments),
     /// Shows the nodes, their addresses, processes and versions
     #[command(after_help = "\

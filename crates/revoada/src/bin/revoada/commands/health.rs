@@ -1,15 +1,25 @@
-//! `health`: checks the cluster, and also reports the result in its exit code.
+//! `health`: checks the cluster, and also reports the result in its exit code. Problems of applications are warnings, which
+//! do not change it.
 
 use revoada_core::text::counted;
 use revoada_store::HealthCheck;
 use revoada_store::admin::HealthReport;
 
-use crate::connect::CommandContext;
+use super::job::reports::Applications;
+use crate::connect::{CommandContext, RespondingNode};
 use crate::failure::{CommandExit, CommandOutcome};
 use crate::output::{OutputDevice, TableCell, TextStyle, TextTable};
 
 pub async fn run(context: &CommandContext) -> CommandOutcome {
-    let report = context.call(async |client| client.health().await).await?;
+    let mut report = context.call(async |client| client.health().await).await?;
+    // The node's own answer is the same for every user, so it cannot name jobs.
+    if report.cluster_running
+        && let Ok(RespondingNode { client, status }) = context.find().await
+    {
+        report
+            .checks
+            .extend(Applications::read(&client, &status).await.warnings());
+    }
     let device = context.out.device();
     context.out.value(&report, || render(&report, device))?;
     Ok(CommandExit::of_answer(report.healthy))

@@ -53,6 +53,7 @@ mod permissions;
 pub mod pods;
 pub mod process;
 pub mod program_logs;
+pub mod ps;
 pub mod ready;
 mod recognize;
 pub mod recover;
@@ -117,6 +118,7 @@ pub async fn run(context: &CommandContext, command: CliCommand) -> CommandOutcom
         CliCommand::Rollback(arguments) => Box::pin(job::rollback::run(context, arguments, false)),
         CliCommand::Job(arguments) => Box::pin(job::run(context, arguments)),
         CliCommand::Volume(arguments) => Box::pin(volume::run(context, arguments)),
+        CliCommand::Ps(arguments) => Box::pin(async move { ps::run(context, &arguments).await }),
         CliCommand::Status => Box::pin(status::run(context)),
         CliCommand::Health => Box::pin(health::run(context)),
         CliCommand::History(arguments) => Box::pin(history::run(context, arguments)),

@@ -1,25 +1,28 @@
-//! `status`: shows the nodes, their roles and how many failures the cluster tolerates. Any living node answers, also
-//! without a quorum.
+//! `status`: shows the nodes, their roles, how many failures the cluster tolerates, and the applications. Any living node
+//! answers, also without a quorum.
 
 use revoada::client::Client;
+use revoada::client::job_reports::JobReport;
 use revoada_core::Role;
 use revoada_core::error::ErrorKind;
 use revoada_core::payloads::ProgramState;
 use revoada_core::roles::{MemberLiveness, NodeState};
-use revoada_core::text::shell_word;
+use revoada_core::text::{counted, shell_word};
 use revoada_store::admin::untrusted::{LocalUntrustedStatus, UntrustedNodeStatus};
 use revoada_store::admin::{ClusterStatus, NodeStatus, QuorumState};
+use serde::Serialize;
 
 use super::declare::{self, NEXT_AFTER_REFUSAL};
 use super::job::drain::mark_nomad_drains;
-use crate::connect::CommandContext;
+use super::job::reports::Applications;
+use crate::connect::{CommandContext, RespondingNode};
 use crate::failure::{CommandExit, CommandOutcome};
 use crate::node_client;
 use crate::output::{OutputDevice, TableCell, TextStyle, TextTable, paint, printable};
 
 pub async fn run(context: &CommandContext) -> CommandOutcome {
-    let mut status = match context.find().await {
-        Ok(found) => found.status,
+    let RespondingNode { client, mut status } = match context.find().await {
+        Ok(found) => found,
         Err(error) if error.kind() == ErrorKind::Denied => {
             let local = of_untrusted_node(context).await.ok_or(error)?;
             context.out.value(&local, || render_local(&local))?;
@@ -28,11 +31,28 @@ pub async fn run(context: &CommandContext) -> CommandOutcome {
         Err(error) => return Err(error),
     };
     mark_nomad_drains(context, &mut status).await;
+    let applications = Applications::read(&client, &status).await;
+    status.warnings.extend(applications.warnings());
+    let printed = StatusWithApplications {
+        status: &status,
+        applications: &applications.reports,
+    };
     let device = context.out.device();
-    context
-        .out
-        .value(&status, || render(&status, device) + &for_etcdctl(&status))?;
+    context.out.value(&printed, || {
+        let table = applications.table();
+        let table = table.map(|(table, hints)| format!("\n{}{hints}", table.render(device)));
+        render(&status, device) + &table.unwrap_or_default() + &for_etcdctl(&status)
+    })?;
     Ok(CommandExit::Done)
+}
+
+/// The result, as `-o json` prints it.
+#[derive(Serialize)]
+struct StatusWithApplications<'a> {
+    #[serde(flatten)]
+    status: &'a ClusterStatus,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    applications: &'a [JobReport],
 }
 
 /// Asks the one node of the command for its own status, which only an untrusted node has.
@@ -231,10 +251,14 @@ fn headline(status: &ClusterStatus, device: OutputDevice) -> String {
     let cluster = &status.cluster;
     let redundancy = &cluster.redundancy;
     let state = match cluster.state {
-        QuorumState::Formed => TextStyle::Good,
-        QuorumState::Forming => TextStyle::Warn,
-        QuorumState::NoQuorum => TextStyle::Bad,
+        QuorumState::Formed => paint("is running", TextStyle::Good, device),
+        QuorumState::Forming => paint("is bootstrapping", TextStyle::Warn, device),
+        QuorumState::NoQuorum => paint("has no quorum", TextStyle::Bad, device),
     };
+    let liveness = status.nodes.iter().map(|node| node.membership);
+    let liveness = liveness.chain(status.untrusted.iter().map(|node| node.membership));
+    let alive = liveness.filter(|seen| *seen == MemberLiveness::Alive).count();
+    let nodes = counted((status.nodes.len() + status.untrusted.len()) as u64, "node", "nodes");
     let whole = redundancy.voters_caught_up == redundancy.voters_declared;
     let voters = format!(
         "{} of {} voters caught up, tolerates {}",
@@ -247,10 +271,8 @@ fn headline(status: &ClusterStatus, device: OutputDevice) -> String {
         None => format!("no leader in term {}", cluster.term),
     };
     format!(
-        "{} {} {}, revision {}\n{leader}; {}",
+        "{} {state}: {alive} of {nodes} alive, revision {}\n{leader}; {}",
         paint(&cluster.name, TextStyle::Bold, device),
-        paint(&format!("({})", cluster.id), TextStyle::Dim, device),
-        paint(quorum_word(cluster.state), state, device),
         cluster.revision,
         paint(&voters, if whole { TextStyle::Good } else { TextStyle::Warn }, device),
     )
@@ -437,7 +459,7 @@ pub mod tests {
     #[test]
     fn a_status_is_a_line_about_the_cluster_and_a_row_per_node() {
         let text = "\
-homelab (native/homelab-3node/pair) bootstrapped, revision 42
+homelab is running: 2 of 3 nodes alive, revision 42
 node-1 leads in term 3; 1 of 2 voters caught up, tolerates no failure
 NAME    ROLE           STATE   ALIVE  RAFT     LAG  UP     VERSION
 node-1  control-plane  active  alive  leader   0    1m01s  0.1.0

@@ -8,8 +8,9 @@ use clap::Args;
 use revoada_store::admin::ClusterStatus;
 
 use super::interruption::Interruption;
+use super::job::reports::Applications;
 use super::status;
-use crate::connect::CommandContext;
+use crate::connect::{CommandContext, RespondingNode};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::output::OutputFormat;
 
@@ -38,15 +39,22 @@ pub async fn run(context: &CommandContext, arguments: &TopArguments) -> CommandO
     let mut interruption = Interruption::listen_except_hangup()?;
     let mut live = LiveStatus::new(context);
     // Without a first answer there is nothing to show.
-    live.show(Ok(context.find().await?.status))?;
+    live.show(Ok(read(context).await?))?;
     loop {
         tokio::select! {
             () = interruption.received() => return Ok(CommandExit::Done),
             () = tokio::time::sleep(Duration::from_millis(arguments.every)) => {}
         }
-        let status = context.find().await.map(|found| found.status);
-        live.show(status)?;
+        live.show(read(context).await)?;
     }
+}
+
+/// Reads the status, with the problems of the applications among its warnings.
+async fn read(context: &CommandContext) -> Result<ClusterStatus, CliError> {
+    let RespondingNode { client, mut status } = context.find().await?;
+    let applications = Applications::read(&client, &status).await;
+    status.warnings.extend(applications.warnings());
+    Ok(status)
 }
 
 /// A status that is shown repeatedly.

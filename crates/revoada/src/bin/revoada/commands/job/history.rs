@@ -6,11 +6,11 @@ use revoada::client::nomad::NomadRequest;
 use revoada::client::nomad_answers::{Deployment, Job, Whole};
 use revoada_core::timestamp::Timestamp;
 use revoada_core::versions::ContentDifferences;
+use revoada_jobspec::job_differences;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::api::{NamedJob, if_found};
-use super::differences;
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::output::{OutputDevice, TextStyle, paint, printable, render_differences};
@@ -118,7 +118,7 @@ pub async fn run(context: &CommandContext, job: &NamedJob) -> CommandOutcome {
             stable: json["Stable"] == true,
             stopped: one.job.stop,
             rollout: one.rollout.as_deref(),
-            differences: before.map(|before| differences::between(before.job.json(), json)),
+            differences: before.map(|before| job_differences(before.job.json(), json)),
         });
     }
     let listed = json!({"name": job.name, "namespace": job.namespace, "items": items});

@@ -103,21 +103,41 @@ impl LogSession<'_> {
         readers
     }
 
+    /// Warns of each chosen replica that was lost with its node and has no successor. Returns true if there is one.
+    fn warn_of_lost_logs(&self, all: &[Allocation]) -> bool {
+        let mut lost = self.chosen.allocations(all);
+        if !self.chosen.is_one_allocation() {
+            let is_replaced = |one: &Allocation| {
+                let mut newer = all.iter().filter(|other| other.create_index > one.create_index);
+                newer.any(|other| other.name == one.name)
+            };
+            let is_wanted = |one: &Allocation| {
+                self.chosen
+                    .declared()
+                    .any(|task| task.group.name == one.task_group && task.group.count > 0)
+            };
+            lost.retain(|one| one.is_desired());
+            lost.extend(
+                all.iter()
+                    .filter(|one| one.is_lost() && !one.is_desired() && is_wanted(one) && !is_replaced(one)),
+            );
+        }
+        lost.retain(|one| one.is_lost() && !self.chosen.tasks_in(one).is_empty());
+        for one in &lost {
+            let (name, node) = (one.instance(), &one.node_name);
+            let warning = format!("the log of {name} cannot be read: it is stored on {node}, which went down");
+            self.context.out.warn(&printable(&warning));
+        }
+        !lost.is_empty()
+    }
+
     async fn print(&self, all: &[Allocation], tail: Option<usize>) -> CommandOutcome {
         let allocations = self.chosen.allocations(all);
         let readers = self.readers(&allocations);
-        let lost = allocations
-            .iter()
-            .filter(|one| one.is_lost() && !self.chosen.tasks_in(one).is_empty());
-        let lost_nodes: BTreeSet<&str> = lost.map(|one| one.node_name.as_str()).collect();
-        for node in &lost_nodes {
-            let warning = format!("the logs on {node} are missing, because that node was down");
-            self.context.out.warn(&printable(&warning));
-        }
-        if readers.is_empty() && lost_nodes.is_empty() {
+        if !self.warn_of_lost_logs(all) && readers.is_empty() {
             let job = self.chosen.named.as_arguments();
             note(printable(&format!(
-                "no such task has started; `revoada job status {job}` shows why"
+                "no such task has a log now; `revoada job status {job}` shows why"
             )));
         }
         // A node that is down does not hide the logs of the others.
@@ -135,6 +155,7 @@ impl LogSession<'_> {
     /// Prints until the job is dead and all its logs are read.
     async fn follow(&self, request: &NomadRequest, first: AllocationList, mut tail: Option<usize>) -> CommandOutcome {
         let (mut started, mut readers) = (BTreeSet::new(), FuturesUnordered::new());
+        self.warn_of_lost_logs(&first.body);
         let (since, mut answer) = (first.index, first);
         loop {
             let all = &answer.body;

@@ -6,7 +6,6 @@
 pub mod api;
 pub mod compose_cluster;
 pub mod compose_document;
-mod differences;
 pub mod documents;
 pub mod drain;
 pub mod environment;
@@ -16,10 +15,12 @@ pub mod input;
 pub mod job_variables;
 mod log_text;
 pub mod logs;
+mod older_leader;
 pub mod one_off;
 mod placement;
 pub mod port_forward;
 mod rebalance;
+pub mod reports;
 pub mod rollback;
 pub mod rollout;
 pub mod runners;
@@ -88,7 +89,7 @@ pub enum JobSubcommand {
         #[arg(short = 'A', long)]
         all_namespaces: bool,
     },
-    /// Shows the groups, allocations and problems of a job
+    /// Shows the health, problems, images, addresses, CPU and memory of a job
     Status(NamedJob),
     /// Prints the output of a job's services
     Logs(super::pods::JobLogsArguments),

@@ -16,20 +16,16 @@ pub fn reasons_by_group(failed: &FailedPlacements) -> Value {
     )
 }
 
-/// Returns a line for each group, and an indented one for each reason.
+/// Returns a line for each group, with its reasons.
 pub fn explain(failed: &FailedPlacements) -> String {
-    let mut text = String::new();
-    for (group, metrics) in failed {
-        let count = counted(metrics.coalesced_failures + 1, "allocation", "allocations");
-        text.push_str(&format!("cannot place {count} of the group {group:?}:\n"));
-        text.extend(
-            metrics
-                .reasons()
-                .iter()
-                .map(|reason| format!("  {}\n", printable(reason))),
-        );
-    }
-    text
+    let lines = failed.iter().map(|(group, failure)| {
+        let count = counted(failure.coalesced_failures + 1, "replica", "replicas");
+        printable(&format!(
+            "cannot place {count} of {group}: {}",
+            failure.reasons().join("; ")
+        )) + "\n"
+    });
+    lines.collect()
 }
 
 #[cfg(test)]
@@ -39,16 +35,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_constraint_and_dimension_has_a_line() {
+    fn a_group_has_one_line_with_all_its_reasons() {
         let failed = json!({"web": {
             "NodesEvaluated": 3, "CoalescedFailures": 1,
             "ConstraintFiltered": {"${meta.rack} = a": 2}, "DimensionExhausted": {"memory": 1},
         }});
-        let expected = "\
-cannot place 2 allocations of the group \"web\":
-  constraint \"${meta.rack} = a\" excludes 2 nodes
-  dimension \"memory\" is exhausted on 1 node
-";
+        let expected = "cannot place 2 replicas of web: the constraint \"label rack = a\" is not met on 2 nodes; \
+                        not enough memory is free on 1 node\n";
         assert_eq!(explain(&serde_json::from_value(failed).unwrap()), expected);
     }
 }

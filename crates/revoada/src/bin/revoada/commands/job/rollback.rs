@@ -5,13 +5,14 @@ use revoada::client::nomad::NomadRequest;
 use revoada::client::nomad_answers::{JobChange, Variable};
 use revoada_core::error::ErrorKind;
 use revoada_jobspec::compose::secrets::{EXTERNAL_ITEM_PREFIX, SecretItem};
+use revoada_jobspec::job_differences;
 use revoada_scheduler::META_ORDERED_INIT;
 use serde_json::{Value, json};
 
 use super::api::{self, NamedJob, if_found};
 use super::history::KeptVersion;
 use super::rollout::{self, RolloutWatch};
-use super::{differences, placement, submit, tasks};
+use super::{placement, submit, tasks};
 use crate::commands::permissions;
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
@@ -57,7 +58,7 @@ pub async fn run(context: &CommandContext, mut arguments: RollbackArguments, ask
     })?;
     require_secrets(context, job, target).await?;
     let (from, to) = (current.job.version, target.job.version);
-    let differences = differences::between(current.job.json(), target.job.json());
+    let differences = job_differences(current.job.json(), target.job.json());
     let plan = |device| {
         let heading = printable(&format!(
             "{}: returning from version {from} to version {to} changes:",
@@ -119,11 +120,7 @@ fn choose<'a>(
 ) -> Result<&'a KeptVersion, CliError> {
     let missing = |message: String| CliError::new(ErrorKind::NotFound, message);
     let Some(number) = named else {
-        let differs = |one: &KeptVersion| {
-            !differences::between(current.job.json(), one.job.json())
-                .fields
-                .is_empty()
-        };
+        let differs = |one: &KeptVersion| !job_differences(current.job.json(), one.job.json()).fields.is_empty();
         let found = earlier
             .iter()
             .rfind(|one| !one.job.stop && !one.has_failed() && differs(one));

@@ -1,26 +1,18 @@
-//! `job status`: the state of a job, and everything that keeps a part of it from running.
+//! `job status`: the present state of a job, and everything that keeps a part of it from working.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
+use revoada::client::job_reports::{AllocationReport, JobReport, JobState, PortReport, ReplicaHealth, TaskReport};
 use revoada::client::nomad::NomadRequest;
-use revoada::client::nomad_answers::{
-    AllocatedPort, Allocation, Deployment, Evaluation, FailedPlacements, Job, JobGroup, JobSummary, TaskEvent,
-    TaskState, Whole,
-};
-use revoada_core::host_port::HostAndPort;
-use revoada_core::timestamp::Timestamp;
-use revoada_scheduler::{JobDocument, KEPT_FILES_EVENT};
-use serde::Serialize;
-use serde_json::Value;
+use revoada_scheduler::KEPT_FILES_EVENT;
 
-use super::api::{self, NamedJob, if_found, short_id};
-use super::{documents, placement};
+use super::api::{NamedJob, if_found, short_id};
+use super::reports::{self, problem_text, state_cell, usage_cells, words_cell};
+use super::{documents, older_leader};
 use crate::connect::CommandContext;
 use crate::failure::{CommandExit, CommandOutcome};
-use crate::output::{OutputDevice, TableCell, TextStyle, TextTable, note, printable};
+use crate::output::{OutputDevice, TextStyle, TextTable, note, paint, printable};
 
-/// The most allocations whose ports are read one by one.
-const PORTS_READ_MAX: usize = 100;
 /// The most failing tasks whose events are shown, and the events of each.
 const TASKS_SHOWN_MAX: usize = 5;
 const EVENTS_SHOWN_MAX: usize = 4;
@@ -30,125 +22,21 @@ without a `watchdog` on its node, a task can still run twice if it survives
 SIGKILL, or if the node's process and the task's supervisor both die
 ";
 
-/// The result, as `-o json` prints it.
-#[derive(Default, Serialize)]
-struct JobStatus {
-    name: String,
-    namespace: String,
-    #[serde(rename = "type")]
-    kind: String,
-    status: String,
-    stopped: bool,
-    version: u64,
-    groups: Vec<GroupStatus>,
-    allocations: Vec<AllocationStatus>,
-    deployment: Option<DeploymentStatus>,
-    unplaced: Value,
-    exclusive: Vec<String>,
-    waiting: BTreeMap<String, String>,
-}
-
-#[derive(Serialize)]
-struct DeploymentStatus {
-    id: String,
-    version: u64,
-    status: String,
-    description: String,
-}
-
-#[derive(Serialize)]
-struct GroupStatus {
-    name: String,
-    count: u64,
-    queued: u64,
-    starting: u64,
-    running: u64,
-    failed: u64,
-    complete: u64,
-    lost: u64,
-    healthy: Option<u64>,
-}
-
-#[derive(Serialize)]
-struct AllocationStatus {
-    id: String,
-    name: String,
-    group: String,
-    node: String,
-    version: u64,
-    desired: String,
-    status: String,
-    healthy: Option<bool>,
-    ports: Vec<PortStatus>,
-    tasks: Vec<TaskStatus>,
-}
-
-#[derive(Serialize)]
-struct PortStatus {
-    label: String,
-    address: String,
-    port: u16,
-    to: u16,
-}
-
-#[derive(Serialize)]
-struct TaskStatus {
-    name: String,
-    state: String,
-    failed: bool,
-    restarts: u64,
-    /// Newest first.
-    events: Vec<EventStatus>,
-}
-
-#[derive(Serialize)]
-struct EventStatus {
-    time: String,
-    #[serde(rename = "type")]
-    kind: String,
-    message: String,
-}
-
 pub async fn run(context: &CommandContext, named: &NamedJob) -> CommandOutcome {
-    let job = named.read(context).await?;
-    let summary: JobSummary = named.part(context, "summary").await?;
-    let deployment: Option<Deployment> = named.part(context, "deployment").await?;
-    let evaluations: Vec<Evaluation> = named.part(context, "evaluations").await?;
-    let all = named.allocations(context).await?;
-    let mut allocations = Vec::new();
-    for (position, stub) in api::current(&all).into_iter().enumerate() {
-        let mut whole: Option<Allocation> = None;
-        if position < PORTS_READ_MAX && !stub.has_ended() {
-            whole = if_found(named.call(context, NomadRequest::get(&["allocation", &stub.id])).await)?;
+    let request = NomadRequest::get(&["revoada", "job", &named.name]);
+    let report = match if_found(named.call::<JobReport>(context, request).await)? {
+        Some(mut report) => {
+            let reports = std::slice::from_mut(&mut report);
+            reports::add_usage(context, reports, &named.namespace, Some(&named.name)).await;
+            report
         }
-        allocations.push(allocation(stub, whole.unwrap_or_default().ports()));
-    }
-    let groups = job.task_groups.iter();
-    let failed = summary.unplaced(&evaluations);
-    let status = JobStatus {
-        name: named.name.clone(),
-        namespace: named.namespace.clone(),
-        kind: job.kind.clone(),
-        status: job.status.clone(),
-        stopped: job.stop,
-        version: job.version,
-        groups: groups.map(|one| group(one, &summary, deployment.as_ref())).collect(),
-        allocations,
-        deployment: deployment.map(|deployment| DeploymentStatus {
-            id: deployment.id,
-            version: deployment.job_version,
-            status: deployment.status,
-            description: deployment.status_description,
-        }),
-        unplaced: placement::reasons_by_group(&failed),
-        exclusive: exclusive_groups(&job),
-        waiting: summary.waiting,
+        // The job is missing, or the route.
+        None => Box::pin(older_leader::report(context, named)).await?,
     };
-    context
-        .out
-        .value(&status, || render(&status, &failed, context.out.device()))?;
-    if job.has_launches() && !context.out.is_json() {
+    context.out.value(&report, || render(&report, context.out.device()))?;
+    if report.state == JobState::Scheduled && !context.out.is_json() {
         note(documents::LAUNCHES);
+        let job = named.read(context).await?;
         if let Some(obstacle) = job.json()["StatusDescription"].as_str().filter(|text| !text.is_empty()) {
             context.out.warn(&printable(obstacle));
         }
@@ -156,113 +44,59 @@ pub async fn run(context: &CommandContext, named: &NamedJob) -> CommandOutcome {
     Ok(CommandExit::Done)
 }
 
-fn group(group: &JobGroup, summary: &JobSummary, deployment: Option<&Deployment>) -> GroupStatus {
-    let counts = summary.group(&group.name);
-    let deployed = deployment.and_then(|deployment| deployment.task_groups.get(&group.name));
-    GroupStatus {
-        name: group.name.clone(),
-        count: group.count,
-        queued: counts.queued,
-        starting: counts.starting,
-        running: counts.running,
-        failed: counts.failed,
-        complete: counts.complete,
-        lost: counts.lost,
-        // A deployment keeps its count after the allocations have ended.
-        healthy: deployed.map(|deployed| deployed.healthy_allocs.min(counts.running)),
-    }
-}
-
-/// Returns the names of the groups that must not run twice.
-fn exclusive_groups(job: &Whole<Job>) -> Vec<String> {
-    // The node has parsed the same document, so only a job of a later version can fail here.
-    let job = JobDocument::parse(job.json().clone()).unwrap_or_default();
-    let groups = job.task_groups.iter().filter(|group| job.is_exclusive(group));
-    groups.map(|group| group.name.clone()).collect()
-}
-
-fn allocation(stub: &Allocation, ports: &[AllocatedPort]) -> AllocationStatus {
-    let port = |port: &AllocatedPort| PortStatus {
-        label: port.label.clone(),
-        address: port.host_ip.clone(),
-        port: port.value,
-        to: port.to,
-    };
-    let event = |event: &TaskEvent| EventStatus {
-        time: Timestamp::from_ns(event.time).rfc3339_seconds(),
-        kind: event.kind.clone(),
-        message: event.display_message.clone(),
-    };
-    let task = |(name, task): (&String, &TaskState)| TaskStatus {
-        name: name.clone(),
-        state: task.state.clone(),
-        failed: task.failed,
-        restarts: task.restarts,
-        events: task.events.iter().rev().map(event).collect(),
-    };
-    AllocationStatus {
-        id: stub.id.clone(),
-        name: stub.instance(),
-        group: stub.task_group.clone(),
-        node: stub.node_name.clone(),
-        version: stub.job_version,
-        desired: stub.desired_status.clone(),
-        status: stub.client_status.clone(),
-        healthy: stub.healthy(),
-        ports: ports.iter().map(port).collect(),
-        tasks: stub.task_states.iter().map(task).collect(),
-    }
-}
-
-fn render(status: &JobStatus, failed: &FailedPlacements, device: OutputDevice) -> String {
-    let line = |text: String| printable(&text) + "\n";
-    let JobStatus {
-        name,
-        namespace,
-        kind,
-        version,
-        ..
-    } = status;
-    let state = documents::status_text(&status.status, status.stopped);
-    let mut head = line(format!("{name} in {namespace}: {state} ({kind}, version {version})"));
-    if let Some(deployment) = &status.deployment {
-        let (id, version) = (short_id(&deployment.id), deployment.version);
-        head += &line(format!(
-            "deployment {id} of version {version}: {}",
-            deployment.description
-        ));
-    }
-    for group in &status.exclusive {
-        head += &line(format!(
-            "group {group} is exclusive: it stops when its node's lease expires"
-        ));
-    }
-    if !status.exclusive.is_empty() {
-        head += WITHOUT_WATCHDOG;
-    }
-    let waiting = status
-        .waiting
-        .iter()
-        .map(|(group, why)| line(format!("group {group}: {why}")));
-    let mut parts = vec![head, groups_table(status).render(device)];
+fn render(status: &JobReport, device: OutputDevice) -> String {
+    let problems = status.problems.iter();
+    let problems = problems.map(|problem| paint(&printable(&problem_text(problem)), TextStyle::Bad, device) + "\n");
+    let mut parts = vec![heading(status), problems.collect(), groups_table(status).render(device)];
     if !status.allocations.is_empty() {
         parts.push(allocations_table(status).render(device));
     }
-    parts.extend([placement::explain(&beyond_waiting(failed, status)), waiting.collect()]);
     parts.push(kept_files(status));
     let mut failing = failing_tasks(status, device);
     if !failing.is_empty() {
         let more = failing.len().saturating_sub(TASKS_SHOWN_MAX);
         failing.truncate(TASKS_SHOWN_MAX);
-        failing.push(advice(name, namespace, more));
+        failing.push(advice(&status.name, &status.namespace, more));
     }
     parts.extend(failing);
     parts.retain(|part| !part.is_empty());
     parts.join("\n")
 }
 
+fn heading(status: &JobReport) -> String {
+    let line = |text: String| printable(&text) + "\n";
+    let JobReport {
+        name,
+        namespace,
+        kind,
+        version,
+        ..
+    } = status;
+    let state = match status.state {
+        JobState::Unknown => documents::status_text(&status.status, status.stopped),
+        state => state.name().to_owned(),
+    };
+    let mut text = line(format!("{name} in {namespace}: {state} ({kind}, version {version})"));
+    if let Some(deployment) = &status.deployment {
+        let (id, version) = (short_id(&deployment.id), deployment.version);
+        text += &line(format!(
+            "deployment {id} of version {version}: {}",
+            deployment.description
+        ));
+    }
+    for group in &status.exclusive {
+        text += &line(format!(
+            "group {group} is exclusive: it stops when its node's lease expires"
+        ));
+    }
+    if !status.exclusive.is_empty() {
+        text += WITHOUT_WATCHDOG;
+    }
+    text
+}
+
 /// Returns a line for each volume in which a task has found files that differ from those of the job.
-fn kept_files(status: &JobStatus) -> String {
+fn kept_files(status: &JobReport) -> String {
     let mut lines = BTreeSet::new();
     for one in &status.allocations {
         let events = one.tasks.iter().flat_map(|task| &task.events);
@@ -270,17 +104,6 @@ fn kept_files(status: &JobStatus) -> String {
         lines.extend(kept.map(|event| printable(&format!("group {}: {}", one.group, event.message)) + "\n"));
     }
     lines.into_iter().collect()
-}
-
-/// Returns the failures of the groups that have another reason than the one that they wait for.
-fn beyond_waiting(failed: &FailedPlacements, status: &JobStatus) -> FailedPlacements {
-    let mut failed = failed.clone();
-    failed.retain(|group, failure| {
-        status.waiting.get(group).is_none_or(|why| {
-            !failure.dimension_exhausted.is_empty() || failure.constraint_filtered.keys().any(|other| other != why)
-        })
-    });
-    failed
 }
 
 /// Returns the lines after the failing tasks, of which `more` are not shown.
@@ -293,67 +116,56 @@ fn advice(name: &str, namespace: &str, more: usize) -> String {
     }
 }
 
-fn groups_table(status: &JobStatus) -> TextTable {
-    let mut table = TextTable::new(&[
-        "GROUP", "COUNT", "QUEUED", "STARTING", "RUNNING", "HEALTHY", "FAILED", "COMPLETE",
-    ]);
+fn groups_table(status: &JobReport) -> TextTable {
+    let mut table = TextTable::new(&["GROUP", "HEALTHY", "IMAGE", "ADDRESSES"]).wrapped();
     for group in &status.groups {
         let healthy = group.healthy.map_or("-".to_owned(), |count| count.to_string());
-        let cells = [
-            group.name.clone(),
-            group.count.to_string(),
-            group.queued.to_string(),
-            group.starting.to_string(),
-            group.running.to_string(),
-            healthy,
-            group.failed.to_string(),
-            group.complete.to_string(),
-        ];
-        table.row(cells.map(TableCell::from));
-    }
-    table
-}
-
-fn allocations_table(status: &JobStatus) -> TextTable {
-    let mut table = TextTable::new(&["ALLOC", "GROUP", "NODE", "VERSION", "STATUS", "PORTS"]).wrapped();
-    let port = |port: &PortStatus| {
-        let address = HostAndPort {
-            host: &port.address,
-            port: port.port,
-        };
-        match port.to {
-            0 => address.to_string(),
-            to => format!("{address}->{to}"),
-        }
-    };
-    for one in &status.allocations {
-        let state = match &*one.status {
-            "running" if one.healthy == Some(false) => TableCell::styled("unhealthy", TextStyle::Bad),
-            state @ ("running" | "complete") => TableCell::styled(state, TextStyle::Good),
-            state @ "pending" => TableCell::styled(state, TextStyle::Warn),
-            state => TableCell::styled(state, TextStyle::Bad),
-        };
+        let live = status
+            .allocations_of(&group.name)
+            .filter(|one| matches!(&*one.status, "pending" | "running"));
         table.row([
-            short_id(&one.id).into(),
-            one.name.as_str().into(),
-            one.node.as_str().into(),
-            one.version.to_string().into(),
-            state,
-            one.ports.iter().map(port).collect::<Vec<_>>().join(" ").into(),
+            group.name.as_str().into(),
+            format!("{healthy}/{}", group.desired).into(),
+            words_cell(&group.images),
+            words_cell(live.flat_map(|one| &one.ports).map(PortReport::mapping)),
         ]);
     }
     table
 }
 
-/// Returns the newest events of each task that has failed, was restarted, is unhealthy or has not started.
-fn failing_tasks(status: &JobStatus, device: OutputDevice) -> Vec<String> {
+fn allocations_table(status: &JobReport) -> TextTable {
+    let mut table = TextTable::new(&[
+        "ALLOC", "GROUP", "NODE", "VERSION", "STATUS", "RESTARTS", "CPU", "MEMORY",
+    ]);
+    for one in &status.allocations {
+        let state = match one.health.filter(|health| *health != ReplicaHealth::Healthy) {
+            Some(health) => state_cell(health.name(), health.severity()),
+            None => state_cell(one.state.name(), one.state.severity()),
+        };
+        let cells = [
+            short_id(&one.id).into(),
+            one.name.as_str().into(),
+            one.node.as_str().into(),
+            one.version.to_string().into(),
+            state,
+        ];
+        table.row(cells.into_iter().chain(usage_cells(one)));
+    }
+    table
+}
+
+/// Returns true if the events of a task help to explain its allocation now. Those of a task that has recovered do not.
+fn needs_events(allocation: &AllocationReport, task: &TaskReport) -> bool {
+    let is_unwell =
+        task.failed || task.state == "pending" || (allocation.healthy == Some(false) && task.state != "dead");
+    is_unwell && allocation.status != "lost" && !task.events.is_empty()
+}
+
+/// Returns the newest events of each task that has failed, is unhealthy or has not started.
+fn failing_tasks(status: &JobReport, device: OutputDevice) -> Vec<String> {
     let mut parts = Vec::new();
     for one in &status.allocations {
-        let is_failing = |task: &&TaskStatus| {
-            let is_unwell = task.failed || task.restarts > 0 || one.healthy == Some(false);
-            (is_unwell || task.state == "pending") && !task.events.is_empty()
-        };
-        for task in one.tasks.iter().filter(is_failing) {
+        for task in one.tasks.iter().filter(|task| needs_events(one, task)) {
             let mut table = TextTable::new(&["TIME", "EVENT", "MESSAGE"]).wrapped();
             for event in task.events.iter().take(EVENTS_SHOWN_MAX) {
                 table.row([&event.time, &event.kind, &event.message].map(|cell| cell.as_str().into()));
@@ -370,38 +182,51 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::output::assert_fits;
 
     #[test]
-    fn the_status_of_a_failing_job_fits_a_terminal_and_has_its_newest_event_first() {
-        let events = json!([
-            {"Type": "Received", "Time": 1, "DisplayMessage": "Task received by client"},
-            {"Type": "Driver Failure", "Time": 2, "DisplayMessage": "cannot pull the image: ".repeat(5)},
-        ]);
-        let stub = json!({
-            "ID": "0123abcd-0000", "Name": "shop.storefront[0]", "TaskGroup": "storefront", "NodeName": "node-1",
-            "JobVersion": 3, "ClientStatus": "pending", "TaskStates": {"web": {"State": "pending", "Events": events}},
-        });
-        let port = json!({"HostIP": "192.168.100.200", "Value": 28080, "To": 8080});
-        let ports: Vec<AllocatedPort> = serde_json::from_value(json!([port, port])).unwrap();
-        let storefront = serde_json::from_value(json!({"Name": "storefront", "Count": 1})).unwrap();
-        let status = JobStatus {
-            name: "shop".to_owned(),
-            waiting: [("db".to_owned(), "its node is down".to_owned())].into(),
-            exclusive: vec!["db".to_owned()],
-            groups: vec![group(&storefront, &JobSummary::default(), None)],
-            allocations: vec![allocation(&serde_json::from_value(stub).unwrap(), &ports)],
-            ..JobStatus::default()
+    fn the_status_of_a_job_has_its_problems_first_and_the_events_of_its_sick_tasks_last() {
+        let event =
+            |kind: &str, message: &str| json!({"time": "2027-01-01T10:00:00Z", "type": kind, "message": message});
+        let replica = |index: u8, health: &str, event| {
+            json!({
+                "id": format!("0123abc{index}-0000"), "name": format!("web[{index}]"), "group": "web", "node": "node-1",
+                "version": 3, "status": "running", "state": "running", "health": health, "healthy": health == "healthy",
+                "restarts": 1, "usage": {"cpu_percent": 12.5, "memory_bytes": 50 << 20},
+                "ports": [{"endpoint": format!("192.168.100.20{index}:8080"), "port": 8080, "to": 80}],
+                "tasks": [{"name": "web", "state": "running", "restarts": 1, "events": [event]}],
+            })
         };
-        let text = render(&status, &FailedPlacements::new(), OutputDevice::PLAIN);
-        assert_fits(&text);
-        assert!(
-            text.contains("192.168.100.200:28080->8080") && text.contains("group db: its node is down"),
-            "{text}"
-        );
-        assert!(
-            text.find("Driver Failure").unwrap() < text.find("Received").unwrap(),
-            "{text}"
+        let report = json!({
+            "name": "shop", "namespace": "default", "type": "service", "state": "degraded", "version": 3,
+            "groups": [{"name": "web", "desired": 2, "healthy": 1, "images": ["registry.example/shop:1.4"]}],
+            "allocations": [
+                replica(0, "healthy", event("Template", "Waiting for a secret")),
+                replica(1, "unhealthy", event("Check Failed", "The health check fails")),
+            ],
+            "problems": [{"summary": "1 of 2 replicas of web is unhealthy", "detail": "the health check fails"}],
+        });
+        let expected = "\
+shop in default: degraded (service, version 3)
+
+1 of 2 replicas of web is unhealthy: the health check fails
+
+GROUP  HEALTHY  IMAGE                      ADDRESSES
+web    1/2      registry.example/shop:1.4  192.168.100.200:8080->80
+                                           192.168.100.201:8080->80
+
+ALLOC     GROUP   NODE    VERSION  STATUS     RESTARTS  CPU    MEMORY
+0123abc0  web[0]  node-1  3        running    1         12.5%  50.0 MiB
+0123abc1  web[1]  node-1  3        unhealthy  1         12.5%  50.0 MiB
+
+task web of web[1] on node-1:
+TIME                  EVENT         MESSAGE
+2027-01-01T10:00:00Z  Check Failed  The health check fails
+
+`revoada logs job/shop` prints the output of the tasks
+";
+        assert_eq!(
+            render(&serde_json::from_value(report).unwrap(), OutputDevice::PLAIN),
+            expected
         );
     }
 }

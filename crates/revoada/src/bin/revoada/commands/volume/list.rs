@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use clap::Args;
 use revoada::client::nomad::NomadRequest;
 use revoada_core::text::byte_size;
-use revoada_scheduler::{DEFAULT_NAMESPACE, VolumeStatus, VolumeSummary, WorkNodeStatus};
+use revoada_scheduler::{DEFAULT_NAMESPACE, VolumeCondition, VolumeSummary};
 use serde_json::json;
 
 use super::NamedVolume;
@@ -55,15 +55,13 @@ pub async fn inspect(context: &CommandContext, volume: &NamedVolume) -> CommandO
 
 /// Returns the most important fact about a volume.
 fn condition(volume: &VolumeSummary) -> (&'static str, TextStyle) {
-    match (volume.status, volume.node_status) {
-        (VolumeStatus::Deleting, _) => ("deleting", TextStyle::Warn),
-        (_, None) => ("node removed", TextStyle::Bad),
-        (_, Some(WorkNodeStatus::Down)) => ("node down", TextStyle::Bad),
-        _ if volume.missing => ("missing", TextStyle::Bad),
-        (VolumeStatus::Released, _) => ("released", TextStyle::Warn),
-        _ if volume.allocations.is_empty() => ("idle", TextStyle::Good),
-        _ => ("in use", TextStyle::Good),
-    }
+    let condition = volume.condition();
+    let style = match condition {
+        VolumeCondition::InUse | VolumeCondition::Idle => TextStyle::Good,
+        VolumeCondition::Released | VolumeCondition::Deleting => TextStyle::Warn,
+        VolumeCondition::Missing | VolumeCondition::NodeDown | VolumeCondition::NodeRemoved => TextStyle::Bad,
+    };
+    (condition.name(), style)
 }
 
 fn size(volume: &VolumeSummary) -> String {
@@ -137,7 +135,7 @@ fn details(volume: &VolumeSummary) -> String {
 
 #[cfg(test)]
 mod tests {
-    use revoada_scheduler::{VolumeUser, WorkId};
+    use revoada_scheduler::{VolumeUser, WorkId, WorkNodeStatus};
 
     use super::*;
     use crate::output::OutputDevice;

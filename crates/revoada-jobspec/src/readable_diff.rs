@@ -2,13 +2,10 @@
 //!
 //! Each version is first reduced to an outline whose groups and tasks go by name, so that a path reads `web.image`.
 
-use std::time::Duration;
-
+use revoada_core::go_syntax::format_duration_ns;
 use revoada_core::resource::ResourceRef;
 use revoada_core::versions::{ContentDifferences, MASKED};
 use serde_json::{Map, Value};
-
-use super::api::KIND;
 
 /// The fields of a job that the cluster sets, and those that its groups repeat.
 const SERVER_FIELDS: &str = "CreateIndex DispatchIdempotencyToken JobModifyIndex ModifyIndex Payload Stable Status \
@@ -31,13 +28,13 @@ const SECRET_WORDS: [&str; 9] = [
 ];
 
 /// Compares two jobs in Nomad's JSON.
-pub fn between(from: &Value, to: &Value) -> ContentDifferences {
+pub fn job_differences(from: &Value, to: &Value) -> ContentDifferences {
     let [mut old, mut new] = [from, to].map(groups_of);
     summarize_missing(&mut old, &new);
     summarize_missing(&mut new, &old);
     let reference = ResourceRef {
         group: String::new(),
-        kind: KIND.to_owned(),
+        kind: "Job".to_owned(),
         namespace: String::new(),
         name: String::new(),
     };
@@ -117,7 +114,7 @@ fn outline(block: &Value) -> Map<String, Value> {
                 .as_u64()
                 .filter(|_| DURATIONS.iter().any(|end| name.ends_with(end)))
             {
-                Some(ns) => humantime::format_duration(Duration::from_nanos(ns)).to_string().into(),
+                Some(ns) => format_duration_ns(ns).into(),
                 None => value.clone(),
             },
         };
@@ -163,7 +160,6 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::output::{OutputDevice, render_differences};
 
     #[test]
     fn differences_go_by_service_and_hide_what_looks_secret() {
@@ -179,8 +175,13 @@ mod tests {
         };
         let old = json!({"Version": 0, "Stop": false, "TaskGroups": [group("keycloak", 1)]});
         let new = json!({"Version": 1, "Stop": true, "TaskGroups": [group("cache", 1), group("keycloak", 2)]});
-        let text = render_differences(&between(&old, &new), OutputDevice::PLAIN);
-        let added: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix("  + ")).collect();
+        let found = job_differences(&old, &new);
+        let plain = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+        let added = found
+            .fields
+            .iter()
+            .filter_map(|field| Some(format!("{}: {}", field.path, plain(field.to.as_ref()?))));
+        let (added, text) = (added.collect::<Vec<_>>(), json!(found).to_string());
         let expected = [
             "keycloak.Count: 2",
             "keycloak.image: web:2",

@@ -1,0 +1,99 @@
+//! The volumes of jobs: where each is stored, how large it is, and which services use it.
+
+use askama::Template;
+use axum::http::Method;
+use revoada_client::Failure;
+use revoada_core::text::byte_size;
+use revoada_scheduler::{DEFAULT_NAMESPACE, VolumeCondition, VolumeSummary};
+
+use super::applications::runs_jobs;
+use super::jobs::switched_off;
+use crate::calls::{nomad_path, parse};
+use crate::limits::VOLUMES_READ_WITHIN;
+use crate::parts::{ListPager, PageTime, PageTone, StateBadge};
+use crate::paths::JobAddress;
+use crate::query::link;
+use crate::visit::{PageView, PageVisit, ViewUpdates};
+
+struct UserLink {
+    label: String,
+    href: String,
+}
+
+struct VolumeRow<'a> {
+    of: &'a VolumeSummary,
+    remark: String,
+    condition: StateBadge,
+    /// None for a node that was removed.
+    node_href: Option<String>,
+    size: String,
+    backed_up: PageTime,
+    users: Vec<UserLink>,
+}
+
+#[derive(Template)]
+#[template(path = "volumes.html")]
+struct VolumesPage<'a> {
+    filter: &'a str,
+    volumes: Vec<VolumeRow<'a>>,
+    pager: ListPager,
+}
+
+pub async fn show(visit: &PageVisit) -> Result<PageView, Failure> {
+    if !runs_jobs(visit) {
+        return switched_off("Volumes");
+    }
+    let path = nomad_path(&["revoada", "volumes"], "*").flag("sizes", true).build();
+    let answer = visit
+        .request
+        .calls
+        .send(Method::GET, &path, VOLUMES_READ_WITHIN)
+        .await?;
+    let mut volumes: Vec<VolumeSummary> = parse(answer.into_body()).await?;
+    let filter = visit.get("filter");
+    let wanted = filter.trim().to_lowercase();
+    volumes.retain(|volume| {
+        let words = [
+            &*volume.name,
+            &volume.namespace,
+            &volume.node,
+            volume.condition().name(),
+        ];
+        let mut words = words.into_iter().chain(volume.users.iter().map(|user| &*user.job));
+        words.any(|word| word.to_lowercase().contains(&wanted))
+    });
+    let page = VolumesPage {
+        filter,
+        pager: ListPager::keep(&mut volumes, &visit.request.query, "/ui/volumes"),
+        volumes: volumes.iter().map(|volume| row(visit, volume)).collect(),
+    };
+    PageView::of("Volumes", "revoada volume list -A", ViewUpdates::Slow, &page)
+}
+
+fn row<'a>(visit: &PageVisit, volume: &'a VolumeSummary) -> VolumeRow<'a> {
+    let condition = volume.condition();
+    let tone = match condition {
+        VolumeCondition::InUse => PageTone::Good,
+        VolumeCondition::Idle => PageTone::Plain,
+        VolumeCondition::Released | VolumeCondition::Deleting => PageTone::Warn,
+        VolumeCondition::Missing | VolumeCondition::NodeDown | VolumeCondition::NodeRemoved => PageTone::Bad,
+    };
+    let namespace = (volume.namespace != DEFAULT_NAMESPACE).then(|| format!("in {}", volume.namespace));
+    let origin = volume
+        .image_folder
+        .as_ref()
+        .map(|folder| format!("declared by an image for {folder}"));
+    let users = volume.users.iter().map(|user| UserLink {
+        label: format!("{}/{}", user.job, user.group),
+        href: JobAddress::new(&user.job, &volume.namespace).link("/ui/job", &[]),
+    });
+    VolumeRow {
+        of: volume,
+        remark: namespace.into_iter().chain(origin).collect::<Vec<_>>().join(", "),
+        condition: tone.badge(condition.name()),
+        node_href: volume.node_status.map(|_| link("/ui/node", &[("name", &volume.node)])),
+        size: volume.size_bytes.map(byte_size).unwrap_or_default(),
+        backed_up: visit.time(volume.last_backup.as_deref().unwrap_or_default()),
+        users: users.collect(),
+    }
+}
