@@ -1,5 +1,5 @@
 //! A restore brings back the content of the snapshot and nothing else, at a revision that was never used
-//! (docs/backup.md, *The way back*; etcd#16028).
+//! (docs/backup.md, *Restore*; etcd#16028).
 
 use super::Violation;
 use crate::history::ClientRecords;
