@@ -234,7 +234,7 @@ pub async fn exec(context: &CommandContext, mut arguments: ExecArguments) -> Com
             .await
     };
     let other_cluster =
-        "`revoada up --api nomad --dir DIR` (or --api bare-metal-supervisor) creates one that does, in a new folder";
+        "`revoada up --api jobs --dir DIR` (or --api bare-metal-supervisor) creates one that does, in a new folder";
     let mut running = match context.call(asked).await {
         Ok(running) => running,
         Err(error) => return Err(no_containers(context, error, "exec", other_cluster).await),

@@ -112,9 +112,9 @@ pub fn if_found<T>(answer: Result<T, CliError>) -> Result<Option<T>, CliError> {
 
 /// The remedy for a cluster that runs no jobs.
 pub const SWITCH_ON: &str = "\
-    a cluster with the API pure-raft can switch: run `revoada up --api nomad` if `up` created it, or else set \
+    a cluster with the API pure-raft can switch: run `revoada up --api jobs` if `up` created it, or else set \
     `face: { kind: nomad }` in the output of `revoada get Cluster` and apply that. Otherwise create a cluster with \
-    `revoada up --api nomad --dir DIR`";
+    `revoada up --api jobs --dir DIR`";
 
 /// Refuses a cluster that does not serve Nomad's API.
 pub async fn require(context: &CommandContext) -> Result<(), CliError> {

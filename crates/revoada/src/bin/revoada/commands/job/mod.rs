@@ -70,7 +70,7 @@ Examples:
   revoada job release-data db --node node-2
   revoada job env                       for eval, before `nomad job run`
 
-Jobs need a cluster with the Nomad API: `revoada up --api nomad`. `revoada
+Jobs need a cluster with the API jobs: `revoada up --api jobs`. `revoada
 apply` starts them, and `revoada logs job/web` prints their output.")]
 pub struct JobArguments {
     #[command(subcommand)]
