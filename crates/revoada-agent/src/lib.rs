@@ -29,6 +29,7 @@ mod helpers;
 mod hooks;
 mod one_off;
 mod outbound;
+mod own_address;
 mod preflight;
 mod process_table;
 mod processes;

@@ -25,6 +25,11 @@ pub const CONDITION_SEPARATOR: &str = " && ";
 impl JobSpec {
     /// Names a part of the job that nodes of version 0.7.0 would misread, if it has one.
     pub(crate) fn part_unknown_before_0_8(&self) -> Option<&'static str> {
+        let networks = self.task_groups.iter().flat_map(|group| &group.networks);
+        let mut ports = networks.flat_map(|network| network.reserved_ports.iter().chain(&network.dynamic_ports));
+        if ports.any(|port| port.protocol.is_some() || port.host_ip.is_some()) {
+            return Some("a port with a protocol or an address");
+        }
         let is_grpc = |check: &ServiceCheck| check.kind == "grpc";
         let has_grpc = |services: &[ServiceSpec]| services.iter().any(|service| service.checks.iter().any(is_grpc));
         let has_terms = |constraints: &[NodeConstraint]| constraints.iter().any(|one| one.operand == MATCHES_OPERATOR);

@@ -21,6 +21,7 @@ use super::AllocationRunner;
 use super::board::AllocationEnding;
 use super::events::event;
 use crate::folders;
+use crate::own_address::is_own_address;
 use crate::task::AllocationContext;
 
 /// The most allocations that are passed on the way to one that was on this node.
@@ -50,8 +51,24 @@ fn awaited_group(of: &AllocationContext, assignment: &NodeAssignment) -> Option<
     })
 }
 
-/// Returns the sentence for a port of an allocation that another program holds. It blocks.
+/// Returns the sentence for a port that asks for an address which this machine lacks.
+fn foreign_port(of: &AllocationContext) -> Option<String> {
+    let networks = of.group.networks.iter();
+    let mut requests = networks.flat_map(|network| network.reserved_ports.iter().chain(&network.dynamic_ports));
+    requests.find_map(|port| {
+        let address = port.host_ip.filter(|ip| *ip != of.settings.address.get() && !is_own_address(*ip))?;
+        Some(format!(
+            "port {:?} is for the address {address}, which this node does not have: place the service on the node that has it",
+            port.label
+        ))
+    })
+}
+
+/// Returns the sentence for a port of an allocation that another program or machine holds. It blocks.
 pub(super) fn taken_port(of: &AllocationContext) -> Option<String> {
+    if let Some(foreign) = foreign_port(of) {
+        return Some(foreign);
+    }
     let ports = of.allocation.ports.iter();
     ports
         .filter(|port| port.has_protocol(PortProtocol::Tcp))

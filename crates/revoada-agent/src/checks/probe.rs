@@ -12,7 +12,7 @@ use revoada_net::byte_stream::ByteStream;
 use revoada_net::outbound_url::escape_typed;
 use revoada_net::tls::ServerTrust;
 use revoada_scheduler::limits::TASK_MESSAGE_BYTES_MAX;
-use revoada_scheduler::{AllocatedPort, ServiceCheck};
+use revoada_scheduler::{AllocatedPort, PortProtocol, ServiceCheck};
 
 use super::{CheckStatus, grpc, run_script};
 use crate::driver::{ForwardedPort, RunningTask};
@@ -118,9 +118,25 @@ impl CheckProbe {
                 }
             }
         }
+        self.require_tcp()?;
         Ok(Box::new(
             outbound::connect(&self.host, self.port, ALLOWS_LOOPBACK).await?,
         ))
+    }
+
+    /// Refuses a port that the allocation has only for UDP. Another program may listen on its number for TCP.
+    fn require_tcp(&self) -> io::Result<()> {
+        match self
+            .published
+            .as_ref()
+            .filter(|port| !port.has_protocol(PortProtocol::Tcp))
+        {
+            Some(port) => Err(io::Error::other(format!(
+                "the port {:?} is open only for UDP",
+                port.label
+            ))),
+            None => Ok(()),
+        }
     }
 
     fn trust(&self) -> ServerTrust {
@@ -177,6 +193,7 @@ impl CheckProbe {
     }
 
     async fn http(&self) -> io::Result<ProbeOutcome> {
+        self.require_tcp()?;
         let trust = (self.check.protocol == "https").then(|| self.trust());
         let OutboundResponse {
             mut response,

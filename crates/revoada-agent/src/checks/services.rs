@@ -8,6 +8,7 @@ use revoada_scheduler::{AllocatedPort, ServiceCheck, ServiceInstance, ServiceSpe
 use super::CheckResult;
 use super::probe::CheckProbe;
 use crate::driver::RunningTask;
+use crate::own_address::is_own_address;
 use crate::task::{AllocationContext, TaskContext};
 
 /// A service and its checks.
@@ -179,7 +180,8 @@ pub(super) fn address_of(of: &AllocationContext, label: &str) -> (String, u16) {
     let (found, number) = (port_of(of, label), label.parse::<u16>().unwrap_or(0));
     let host = found
         .and_then(|port| port.host_ip.parse::<IpAddr>().ok())
-        .filter(|host| !host.is_unspecified());
+        // A job must not aim its checks at another machine.
+        .filter(|host| !host.is_unspecified() && is_own_address(*host));
     (
         host.unwrap_or(of.settings.address.get()).to_string(),
         found.map_or(number, |port| port.value),
