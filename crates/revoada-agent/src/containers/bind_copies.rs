@@ -115,7 +115,12 @@ impl BindCopies {
             return Ok(());
         }
         let user = match user_of(engine, container).await? {
-            Some(0) => return Ok(()),
+            Some(0) => {
+                let advice = "Only root can read the private files of a bind mount; if the program changes to another \
+                              user, make them readable by all, or set `user`";
+                progress(advice.to_owned());
+                return Ok(());
+            }
             // Under rootless podman, the ids in a container are not those of the machine.
             user => user.filter(|_| !engine.is_podman || rustix::process::geteuid().is_root()),
         };

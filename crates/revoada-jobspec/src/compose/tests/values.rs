@@ -85,6 +85,11 @@ fn only_a_file_with_a_key_of_swarm_restarts_by_default() {
             service("") + "  b: {image: b, deploy: {placement: {constraints: [node.role == manager]}}}",
             "always",
         ),
+        (
+            service("")
+                + "  b: {image: b, restart: always, deploy: {placement: {constraints: [node.role == manager]}}}",
+            "never",
+        ),
         (service("restart: 'no', deploy: {mode: replicated}"), "never"),
         (
             service("deploy: {restart_policy: {condition: unless-stopped}}"),

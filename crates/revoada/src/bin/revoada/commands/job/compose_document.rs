@@ -76,10 +76,14 @@ impl ComposeDocument {
     /// Returns true if a later file of the command belongs to this project by its name or its place.
     pub fn is_project_of(&self, later: &Self, arguments: &ComposeArguments) -> Result<bool, CliError> {
         let name = |document: &Self| document.named(arguments, None).ok().map(|named| named.name);
-        if name(later).is_some_and(|later| Some(later) == name(self)) {
+        let is_named = later.sources.iter().any(|source| source.project_name().is_some());
+        // Two projects in `a/docker` and `b/docker` have one name by chance.
+        let is_meant =
+            is_named || arguments.project_name.is_some() || std::env::var_os("COMPOSE_PROJECT_NAME").is_some();
+        if is_meant && name(later).is_some_and(|later| Some(later) == name(self)) {
             return Ok(true);
         }
-        if later.sources.iter().any(|source| source.project_name().is_some()) {
+        if is_named {
             return Ok(false);
         }
         let (own, other) = (self.folder()?, later.folder()?);

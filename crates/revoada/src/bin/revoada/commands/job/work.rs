@@ -123,9 +123,9 @@ fn refuse_shared_projects(compose: &[ComposeInputFile], arguments: &ApplyArgumen
         let name = document.named(&arguments.compose, None)?.name;
         if !names.insert(name.clone()) {
             let message =
-                format!("several Compose files have the project name {name}, and the files of a folder are not merged");
+                format!("several Compose files have the project name {name}, and are not known to be one project");
             return Err(CliError::invalid(message)
-                .hint("name them with -f, in the order in which to merge them; or give each its own `name:`"));
+                .hint("give each its own `name:`; or, to merge them, name each file with -f and pass --project-name"));
         }
     }
     Ok(())
