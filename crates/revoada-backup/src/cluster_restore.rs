@@ -26,9 +26,9 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::runtime::Handle;
 
 use crate::catalog::{BackupCatalog, SNAPSHOT_FILE, StoredBackup, VolumeOrigin, VolumeSnapshot};
+use crate::node::{BackupNode, ProgressReporter};
 use crate::records::BackupRecords;
 use crate::run::HeadFolder;
-use crate::service::{BackupNode, ProgressReporter};
 use crate::volume_backup::describe;
 use crate::volume_restore::{PlannedVolume, files_of, no_node, possible_nodes, warnings_of};
 use crate::{BackupChoice, BackupFailure, ClusterRestoreRequest, RestoreOutcome, RestoreReport, content};
@@ -36,16 +36,40 @@ use crate::{BackupChoice, BackupFailure, ClusterRestoreRequest, RestoreOutcome, 
 /// The longest wait for the deletion of the volumes that were replaced. The restore of the snapshot forgets them.
 const DELETION_WAIT_MAX: Duration = Duration::from_secs(30);
 
-/// Returns the backup that a choice means.
+/// Refuses to guess which cluster is meant. A cluster that has the name of an earlier one, and began after that one's last
+/// backup, counts as its successor.
+fn refuse_several_clusters(backups: &[&StoredBackup], chosen: &StoredBackup) -> Result<(), BackupFailure> {
+    let first = backups.iter().find(|backup| backup.cluster == chosen.cluster);
+    let began_ms = first.map_or(0, |first| first.head.time_ms);
+    let is_rival = |other: &&StoredBackup| {
+        other.cluster != chosen.cluster
+            && (other.head.cluster_name != chosen.head.cluster_name || other.head.time_ms > began_ms)
+    };
+    if chosen.is_own || !backups.iter().any(is_rival) {
+        return Ok(());
+    }
+    let newest: BTreeMap<&str, &&StoredBackup> = backups.iter().map(|backup| (&*backup.cluster, backup)).collect();
+    let option = |one: &&StoredBackup| format!("--at {} ({:?}, {})", one.head.id, one.head.cluster_name, one.time());
+    let options = Vec::from_iter(newest.into_values().map(option)).join(" or ");
+    Err(BackupFailure::invalid(format!(
+        "the repository has backups of several clusters; choose one with {options}"
+    )))
+}
+
+/// Returns the backup that a choice means: this cluster's newest that fits, or else another cluster's.
 fn choose<'a>(
     catalog: &'a BackupCatalog,
     choice: &BackupChoice,
     now_ms: u64,
 ) -> Result<&'a StoredBackup, BackupFailure> {
-    let fitting = catalog.backups.iter().filter(|backup| backup.fits(choice, now_ms));
+    let mut fitting = Vec::from_iter(catalog.backups.iter().filter(|backup| backup.fits(choice, now_ms)));
     // A new cluster whose setup came first has backed up its own emptiness.
     let is_empty = |backup: &StoredBackup| backup.is_own && backup.parts().next().is_none();
-    match fitting.max_by_key(|backup| (!backup.is_expired, !is_empty(backup))) {
+    let rank = |backup: &&StoredBackup| (!backup.is_expired, !is_empty(backup), backup.is_own);
+    let chosen = fitting.iter().copied().max_by_key(rank);
+    fitting.retain(|backup| !backup.is_expired && !is_empty(backup));
+    chosen.map_or(Ok(()), |chosen| refuse_several_clusters(&fitting, chosen))?;
+    match chosen {
         None => Err(catalog.none_fits("backup", choice)),
         Some(backup) if backup.is_expired => Err(BackupFailure::invalid(format!(
             "the backup {} has expired, and stays only for some volumes; `revoada volume restore` restores those",
@@ -224,7 +248,8 @@ impl BackupNode {
                     .is_some_and(|state| state.get::<VolumeRecord>(&planned.volume).is_some())
             };
             let question = format!(
-                "the backup of the cluster {:?} of {} will replace all resources and jobs{}, and the files of {}",
+                "the backup of {} cluster {:?} of {} will replace all resources and jobs{}, and the files of {}",
+                if backup.is_own { "this" } else { "another" },
                 backup.head.cluster_name,
                 backup.time(),
                 if request.with_users { ", all users" } else { "" },
@@ -355,6 +380,30 @@ async fn fetch_snapshot(restic: &Restic, backup: &StoredBackup, folder: &HeadFol
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_restore_takes_its_own_backup_or_a_successors_and_never_guesses_between_clusters() {
+        // Each letter is the cluster of one backup, the oldest first; `o` is this cluster.
+        let chosen = |clusters: &str| {
+            let backup = |(time_ms, cluster): (u64, char)| {
+                let mut backup = StoredBackup {
+                    cluster: cluster.into(),
+                    is_own: cluster == 'o',
+                    volumes: vec![VolumeSnapshot::default()],
+                    ..StoredBackup::default()
+                };
+                backup.head.time_ms = time_ms;
+                backup
+            };
+            let catalog = BackupCatalog {
+                backups: (0..).zip(clusters.chars()).map(backup).collect(),
+                ..BackupCatalog::default()
+            };
+            let chosen = choose(&catalog, &BackupChoice::default(), 100);
+            chosen.map(|backup| backup.head.time_ms).ok()
+        };
+        assert_eq!(["aobb", "aabb", "abab"].map(chosen), [Some(1), Some(3), None]);
+    }
 
     #[test]
     fn a_node_of_a_backup_goes_to_itself_or_its_namesake_and_the_others_spread() {

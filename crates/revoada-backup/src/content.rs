@@ -11,7 +11,7 @@ use revoada_restic::{BackupRun, Restic, ResticLauncher, ResticProcess};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::BackupFailure;
-use crate::service::ProgressReporter;
+use crate::node::ProgressReporter;
 
 const FILE: &str = "content.tar";
 /// The unit of a tar archive.

@@ -12,7 +12,7 @@ const GRACE_MS_MIN: u64 = 60_000;
 
 /// Returns the problem of a cluster's backups, if there is one.
 pub(crate) fn problem(schedule: &BackupSchedule, now_ms: u64) -> Option<HealthCheck> {
-    let every_ms = Some(schedule.policy.every_ms).filter(|every_ms| *every_ms > 0)?;
+    let every_ms = schedule.policy.every_ms;
     let age = |time_ms: u64| humantime::format_duration(Duration::from_secs(now_ms.saturating_sub(time_ms) / 1_000));
     let newest = match schedule.succeeded_ms {
         Some(succeeded_ms) => format!("the newest complete one is {} old", age(succeeded_ms)),
@@ -21,7 +21,7 @@ pub(crate) fn problem(schedule: &BackupSchedule, now_ms: u64) -> Option<HealthCh
     let since_ms = schedule.succeeded_ms.unwrap_or_default().max(schedule.set_up_ms);
     let what = if schedule.failures > 0 {
         "the last backup has failed"
-    } else if now_ms.saturating_sub(since_ms) > every_ms.saturating_add(every_ms.max(GRACE_MS_MIN)) {
+    } else if every_ms > 0 && now_ms.saturating_sub(since_ms) > every_ms.saturating_add(every_ms.max(GRACE_MS_MIN)) {
         "a backup is overdue"
     } else {
         let has_warnings = !schedule.last.as_ref()?.warnings.is_empty();
@@ -58,6 +58,8 @@ mod tests {
         schedule.end(attempt);
         let failed =
             "the last backup has failed, and the newest complete one is 1h old; `revoada backup list` shows more";
+        assert_eq!(detail(&schedule, 2), Some((false, failed.to_owned())));
+        schedule.policy.every_ms = 0;
         assert_eq!(detail(&schedule, 2), Some((false, failed.to_owned())));
     }
 }

@@ -17,6 +17,7 @@ mod health;
 mod listing;
 mod locks;
 mod messages;
+mod node;
 mod node_probe;
 mod records;
 mod retention;
@@ -29,6 +30,7 @@ mod volume_restore;
 
 pub use error::BackupFailure;
 pub use messages::*;
+pub use node::BackupParts;
 pub use revoada_jobs::CopyMethod;
 pub use revoada_restic::ResticRepository;
-pub use service::{BackupParts, BackupService};
+pub use service::BackupService;

@@ -3,8 +3,8 @@
 use revoada_restic::ResticRepository;
 
 use crate::catalog::{BackupCatalog, StoredBackup, volume_label};
+use crate::node::BackupNode;
 use crate::records::BackupRecords;
-use crate::service::BackupNode;
 use crate::{BackupFailure, BackupList, BackupReport, BackupSelection, ListedBackup};
 
 fn listed(backup: &StoredBackup) -> ListedBackup {

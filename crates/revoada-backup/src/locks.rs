@@ -6,9 +6,9 @@
 use revoada_restic::{Restic, ResticLock};
 
 use crate::BackupFailure;
+use crate::node::BackupNode;
 use crate::node_probe::{NodeProbe, ProbeAnswer};
 use crate::records::BackupSchedule;
-use crate::service::BackupNode;
 
 /// The most by which the clocks of two nodes are taken to differ.
 const CLOCK_SKEW_MS: u64 = 2_000;

@@ -91,8 +91,14 @@ pub struct SetupRequest {
     pub repository: ResticRepository,
     /// See [`BackupPolicy::every_ms`].
     pub every_ms: Option<u64>,
-    /// See [`BackupPolicy::keep`].
-    pub keep: Option<BackupRetention>,
+    /// See [`BackupRetention::last`].
+    pub keep_last: Option<u32>,
+    /// See [`BackupRetention::daily`].
+    pub keep_daily: Option<u32>,
+    /// See [`BackupRetention::weekly`].
+    pub keep_weekly: Option<u32>,
+    /// See [`BackupRetention::monthly`].
+    pub keep_monthly: Option<u32>,
     /// See [`BackupPolicy::pause_max_ms`].
     pub pause_max_ms: Option<u64>,
 }

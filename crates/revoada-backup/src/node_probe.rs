@@ -14,8 +14,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::BackupFailure;
 use crate::error::to_json;
+use crate::node::BackupNode;
 use crate::routes::{MESSAGE_BYTES_MAX, MESSAGE_WAIT_MAX, PROBE, request_to};
-use crate::service::BackupNode;
 
 /// The most nodes that are asked at a time.
 const NODES_AT_ONCE: usize = 16;

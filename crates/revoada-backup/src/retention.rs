@@ -14,7 +14,8 @@ type PeriodOf = fn(&StoredBackup) -> String;
 
 /// Returns the snapshots that stay. `backups` are those of one cluster, the newest first, and `volumes` its present volumes.
 ///
-/// Only complete backups count for the rules, so a series of failures never pushes one out.
+/// Each rule is applied to the complete backups, so that a series of failures never pushes one out. It is applied to all
+/// backups too, so that one failing volume does not cost the others their history.
 pub(crate) fn kept_snapshots<'a>(
     backups: &[&'a StoredBackup],
     keep: BackupRetention,
@@ -32,16 +33,16 @@ pub(crate) fn kept_snapshots<'a>(
     ];
     let mut whole: Vec<&StoredBackup> = backups.iter().copied().take(last as usize).collect();
     for (count, period_of) in rules {
-        let mut periods = BTreeSet::new();
-        let complete = backups
-            .iter()
-            .copied()
-            .filter(|backup| backup.head.is_complete && !backup.is_expired);
-        whole.extend(
-            complete
-                .filter(|backup| periods.insert(period_of(backup)))
-                .take(count as usize),
-        );
+        for must_be_complete in [true, false] {
+            let mut periods = BTreeSet::new();
+            let counts = |backup: &&StoredBackup| !backup.is_expired && (backup.head.is_complete || !must_be_complete);
+            let counted = backups.iter().copied().filter(counts);
+            whole.extend(
+                counted
+                    .filter(|backup| periods.insert(period_of(backup)))
+                    .take(count as usize),
+            );
+        }
     }
     let mut kept = BTreeSet::new();
     for backup in whole {
@@ -124,6 +125,12 @@ mod tests {
         let backups =
             [(1, true), (2, true), (3, false), (4, false)].map(|(hour, is_complete)| backup(hour, is_complete, &[]));
         assert_eq!(kept(&backups, [1, 0, 0, 0], &[]), "h2 h4");
+    }
+
+    #[test]
+    fn incomplete_backups_keep_their_daily_history() {
+        let backups = [(1, true), (25, false), (26, false), (49, false)].map(|(hour, whole)| backup(hour, whole, &[]));
+        assert_eq!(kept(&backups, [1, 2, 0, 0], &[]), "h1 h26 h49");
     }
 
     #[test]

@@ -23,8 +23,8 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
 use crate::error::to_json;
+use crate::node::{BackupNode, LEADER_POLL_INTERVAL, LEADER_WAIT_MAX, ProgressReporter};
 use crate::records::BackupRecords;
-use crate::service::{BackupNode, LEADER_POLL_INTERVAL, LEADER_WAIT_MAX, ProgressReporter};
 use crate::{BackupEvent, BackupFailure};
 
 /// The prefix of all calls between nodes.

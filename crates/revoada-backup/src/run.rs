@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use revoada_core::error::ErrorKind;
 use revoada_net::random::random_bytes;
 use revoada_net::task;
-use revoada_restic::{BackupRun, Restic, ResticFault, ResticLauncher};
+use revoada_restic::{BackupRun, DESTINATION_FULL, Restic, ResticFault, ResticLauncher};
 use revoada_scheduler::{JobRecord, VolumeCommand, VolumeKey, VolumeRecord, VolumeStatus, WorkCommand};
 use revoada_store::verify_snapshot;
 use tokio::runtime::Handle;
@@ -19,9 +19,9 @@ use crate::catalog::{
     SNAPSHOT_FILE, StoredBackup,
 };
 use crate::error::to_json;
+use crate::node::{BackupNode, ProgressReporter};
 use crate::node_probe::NodeProbe;
 use crate::records::{BackupRecords, BackupSchedule};
-use crate::service::{BackupNode, ProgressReporter};
 use crate::volume_backup::{VolumeBackup, describe};
 use crate::{BackupFailure, BackupReport, LastAttempt, content, retention};
 
@@ -121,9 +121,10 @@ impl BackupAttempt<'_> {
             self.schedule.note_interruption(self.began_ms..=self.node.now_ms());
         }
         // Deleting may be what a full repository needs.
-        let is_full = outcome
-            .as_ref()
-            .is_err_and(|failure| failure.kind == ErrorKind::Exhausted);
+        let is_full = match &outcome {
+            Ok(report) => report.failures.iter().any(|failure| failure.contains(DESTINATION_FULL)),
+            Err(failure) => failure.kind == ErrorKind::Exhausted,
+        };
         if outcome.is_ok() || is_full {
             let deleted = Box::pin(self.delete_old(is_full)).await;
             if let (Ok(report), Err(failure)) = (&mut outcome, deleted) {

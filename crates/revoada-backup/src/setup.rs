@@ -6,12 +6,12 @@ use std::path::Path;
 
 use revoada_net::random::random_bytes;
 use revoada_net::task;
-use revoada_restic::{ResticFault, ResticRepository};
+use revoada_restic::{Restic, ResticFault, ResticRepository};
 
+use crate::node::{BackupNode, ProgressReporter};
 use crate::node_probe::{NodeProbe, ProbedNode};
 use crate::records::{BackupRecords, BackupSchedule};
-use crate::service::{BackupNode, ProgressReporter};
-use crate::{BackupFailure, BackupPolicy, SetupRequest, SetupResult};
+use crate::{BackupFailure, BackupPolicy, BackupRetention, SetupRequest, SetupResult};
 
 /// The shortest interval between two backups.
 const EVERY_MS_MIN: u64 = 1_000;
@@ -56,7 +56,12 @@ pub(crate) fn keep_credentials(named: &mut ResticRepository, stored: &ResticRepo
 fn policy_of(request: &SetupRequest, former: &BackupPolicy) -> Result<BackupPolicy, BackupFailure> {
     let policy = BackupPolicy {
         every_ms: request.every_ms.unwrap_or(former.every_ms),
-        keep: request.keep.unwrap_or(former.keep),
+        keep: BackupRetention {
+            last: request.keep_last.unwrap_or(former.keep.last).max(1),
+            daily: request.keep_daily.unwrap_or(former.keep.daily),
+            weekly: request.keep_weekly.unwrap_or(former.keep.weekly),
+            monthly: request.keep_monthly.unwrap_or(former.keep.monthly),
+        },
         pause_max_ms: request.pause_max_ms.unwrap_or(former.pause_max_ms),
     };
     if (1..EVERY_MS_MIN).contains(&policy.every_ms) {
@@ -83,6 +88,23 @@ fn require_all(nodes: Vec<ProbedNode>, repository_id: &str) -> Result<Vec<String
 }
 
 impl BackupNode {
+    /// Returns restic for a repository that a user has named, or else for the cluster's own. The stored credentials fill in what
+    /// the user has left out.
+    pub fn restic_for(&self, mut named: ResticRepository, records: &BackupRecords) -> Result<Restic, BackupFailure> {
+        if named.location.is_empty() {
+            return self.restic(records.own_repository()?);
+        }
+        validate(&named)?;
+        if let Some(own) = &records.repository {
+            keep_credentials(&mut named, own);
+        }
+        if named.password.is_empty() {
+            let message = "the repository's password is missing: set RESTIC_PASSWORD, or pass --password-file";
+            return Err(BackupFailure::invalid(message));
+        }
+        self.restic(named)
+    }
+
     pub async fn set_up(
         &self,
         request: SetupRequest,

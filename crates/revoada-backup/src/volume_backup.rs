@@ -12,8 +12,8 @@ use revoada_scheduler::{HostData, VolumeRecord, VolumeStatus, WorkId, WorkNode, 
 
 use crate::catalog::{BackupCatalog, ClusterTags, VolumeOrigin, VolumeSnapshot, volume_label};
 use crate::error::to_json;
+use crate::node::ProgressReporter;
 use crate::routes::{MESSAGE_BYTES_MAX, request_to};
-use crate::service::ProgressReporter;
 use crate::{BackedUpVolume, BackupReport};
 
 /// The most nodes that back up their volumes at a time.

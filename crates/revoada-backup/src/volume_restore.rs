@@ -12,8 +12,8 @@ use revoada_scheduler::{
 };
 
 use crate::catalog::{BackupCatalog, StoredBackup, VolumeSnapshot, volume_label};
+use crate::node::{BackupNode, ProgressReporter};
 use crate::records::BackupRecords;
-use crate::service::{BackupNode, ProgressReporter};
 use crate::{BackupFailure, RestoreOutcome, RestoreReport, RestoredFiles, VolumeRestoreRequest};
 
 /// The restore of one snapshot.
@@ -189,13 +189,19 @@ impl BackupNode {
         let (backup, source) = find_source(&catalog, &request, self.now_ms())?;
         let (_, state) = self.require_jobs().await?;
         let planned = plan(&state, &request, source)?;
+        let foreign =
+            (!backup.is_own).then(|| format!("another cluster, {:?}, made this backup", backup.head.cluster_name));
         if let Some(replaced) = state
             .get::<VolumeRecord>(&planned.volume)
             .filter(|_| !request.may_replace)
         {
             let question = format!(
-                "the backup of {} will replace all files of the volume {:?} on {}, and its services will restart",
+                "the backup of {}{} will replace all files of the volume {:?} on {}, and its services will restart",
                 backup.time(),
+                foreign
+                    .as_ref()
+                    .map(|origin| format!(" ({origin})"))
+                    .unwrap_or_default(),
                 replaced.key.name,
                 replaced.node_name
             );
@@ -209,7 +215,7 @@ impl BackupNode {
             backup: backup.head.id.clone(),
             time: backup.time(),
             volumes: vec![files_of(&transfer)],
-            warnings: warnings_of(source, &transfer),
+            warnings: warnings_of(source, &transfer).into_iter().chain(foreign).collect(),
             ..RestoreReport::default()
         }))
     }

@@ -6,6 +6,9 @@ use serde_json::Value;
 
 use crate::repository::ResticRepository;
 
+/// The words in the message of every [`ResticFault::Full`]. A node reports a volume's failure only as text.
+pub const DESTINATION_FULL: &str = "the destination is full";
+
 /// The most lines of restic's error output that are kept, from its end.
 const LINES_KEPT: usize = 12;
 /// The most characters of such a line in a message.
@@ -142,7 +145,7 @@ impl ErrorOutput {
                 "if that process has ended, run `restic unlock --remove-all` while no other restic uses the repository";
             (ResticFault::Locked, format!("{}; {remedy}", shown(line)))
         } else if let Some(line) = find(&FULL) {
-            (ResticFault::Full, format!("the destination is full: {}", shown(line)))
+            (ResticFault::Full, format!("{DESTINATION_FULL}: {}", shown(line)))
         } else if let Some(line) = find(&[
             "unable to open config file",
             "unable to open repo",

@@ -11,6 +11,6 @@ mod process;
 mod repository;
 
 pub use commands::{BackupRun, ResticLock, ResticSnapshot, SavedSnapshot};
-pub use error::{ResticError, ResticFault};
+pub use error::{DESTINATION_FULL, ResticError, ResticFault};
 pub use process::{Restic, ResticLauncher, ResticProcess};
 pub use repository::ResticRepository;

@@ -34,9 +34,10 @@ impl VolumeStore<'_> {
                 .filter(|one| one.engine_name == volume.engine_name)
                 .map(|one| one.allocation),
         );
-        let mut writers = Vec::new();
+        let mut writers: Vec<VolumeWriter> = Vec::new();
         for runner in allocations.into_iter().filter_map(|id| self.agent.runner(id)) {
             let Some(of) = runner.with_folder() else { continue };
+            let first = writers.len();
             for spec in &of.group.tasks {
                 let is_container = matches!(spec.driver.as_str(), "docker" | "podman");
                 let Some(task) = runner.running(&spec.name).filter(|_| is_container) else {
@@ -56,6 +57,12 @@ impl VolumeStore<'_> {
                         lease_left: runner.lease_left(),
                     });
                 }
+            }
+            // A sidecar that opts out must not switch the pause off for the container that mounts the volume.
+            let of_allocation = &mut writers[first..];
+            if of_allocation.iter().any(|writer| writer.is_listed) {
+                let unlisted = of_allocation.iter_mut().filter(|writer| !writer.is_listed);
+                unlisted.for_each(|writer| writer.method = BackupMethod::Pause);
             }
         }
         writers

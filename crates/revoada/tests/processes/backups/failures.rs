@@ -131,7 +131,7 @@ async fn a_service_dumps_or_opts_out_and_the_newest_backup_of_each_volume_outliv
     let machines = BackupMachines::new(1);
     let host = machines.init("");
     host.start_counter().await;
-    host.revoada("backup setup --repository repository --every off --keep 1");
+    host.revoada("backup setup --repository repository --every off --keep 1 --keep-daily 0 --keep-weekly 0");
     let apply = async |option: &str| {
         let before = host.does("podman ps --quiet --filter name=^db-");
         host.write(

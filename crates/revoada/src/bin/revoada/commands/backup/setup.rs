@@ -53,40 +53,13 @@ pub fn describe(policy: &BackupPolicy) -> String {
         weekly,
         monthly,
     } = policy.keep;
-    let rules = [
-        (last, "newest"),
-        (daily, "daily"),
-        (weekly, "weekly"),
-        (monthly, "monthly"),
-    ];
-    let rules = rules.iter().filter(|(count, _)| *count > 0);
-    let kept = enumerated(&Vec::from_iter(rules.map(|(count, rule)| format!("{count} {rule}"))));
-    match policy.every_ms {
-        0 => format!("only on `revoada backup now`, keeping {kept}"),
-        ms => format!(
-            "every {}, keeping {kept}",
-            humantime::format_duration(Duration::from_millis(ms))
-        ),
-    }
-}
-
-pub async fn run(context: &CommandContext, arguments: SetupArguments) -> Result<(), CliError> {
-    let rules = [
-        arguments.keep,
-        arguments.keep_daily,
-        arguments.keep_weekly,
-        arguments.keep_monthly,
-    ];
-    let [last, daily, weekly, monthly] = rules.map(Option::unwrap_or_default);
     let request = SetupRequest {
         repository: arguments.repository.read()?,
         every_ms: arguments.every.map(milliseconds),
-        keep: rules.iter().any(Option::is_some).then_some(BackupRetention {
-            last: last.max(1),
-            daily,
-            weekly,
-            monthly,
-        }),
+        keep_last: arguments.keep,
+        keep_daily: arguments.keep_daily,
+        keep_weekly: arguments.keep_weekly,
+        keep_monthly: arguments.keep_monthly,
         pause_max_ms: arguments.max_pause.map(milliseconds),
     };
     context.name_target()?;
