@@ -67,6 +67,8 @@ struct AgentPrivate {
     /// The strays whose tasks may still run. They have no state, because a terminal one lets an exclusive replacement
     /// start. The agent holds this lock while it publishes states without a runner.
     halting: Mutex<BTreeSet<WorkId>>,
+    /// The measurements of its tasks and its machine.
+    usage: NodeUsage,
     /// It takes no more assignments.
     leaving: CancellationToken,
     tasks: TaskTracker,
@@ -116,7 +118,6 @@ impl NodeAgent {
             assignment,
             fingerprint: watch::Sender::new(machine),
             states: watch::Sender::default(),
-            usage: NodeUsage::new(),
             runners: Mutex::default(),
             one_offs: Mutex::default(),
             guard_start: tokio::sync::Mutex::default(),
@@ -126,6 +127,7 @@ impl NodeAgent {
             leased: Mutex::default(),
             strays: Mutex::default(),
             halting: Mutex::default(),
+            usage: NodeUsage::new(),
             leaving: CancellationToken::new(),
             tasks: TaskTracker::new(),
             runtime: tokio::runtime::Handle::current(),
@@ -148,9 +150,9 @@ impl NodeAgent {
             let resume = crate::backup::pause::end_abandoned(&shared);
             shared.detached.run_until_cancelled(resume).await;
         }));
-        let shared = Arc::clone(&agent.shared);
+        let (shared, private) = (Arc::clone(&agent.shared), Arc::clone(&agent.private));
         agent.spawn(Box::pin(async move {
-            shared.detached.run_until_cancelled(shared.usage.keep(&shared)).await;
+            shared.detached.run_until_cancelled(private.usage.keep(&shared)).await;
         }));
         for (id, stored) in stored {
             match stored.and_then(|stored| AllocationRunner::new(&agent.shared, stored)) {
@@ -315,7 +317,7 @@ impl NodeAgent {
 
     /// Returns the CPU time, memory, restarts and health of its tasks, in Prometheus' text format without an end marker.
     pub fn metrics(&self) -> String {
-        usage::metrics_text(&self.shared)
+        usage::metrics_text(&self.shared, self.usage())
     }
 
     /// Measures its recorded volumes.
@@ -343,6 +345,10 @@ impl NodeAgent {
             runner.publish();
         }
         self.detach().await;
+    }
+
+    pub(crate) fn usage(&self) -> &NodeUsage {
+        &self.private.usage
     }
 
     pub(crate) fn shared(&self) -> &AgentShared {

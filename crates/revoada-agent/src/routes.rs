@@ -110,7 +110,7 @@ impl NodeAgent {
             return stats::of_tasks(self, &ClientQuery::parse(request.uri().query().unwrap_or_default()));
         }
         if request.uri().path() == "/v1/client/load" {
-            return json_answer(&json!(self.shared().usage.machine()));
+            return json_answer(&json!(self.usage().machine()));
         }
         if request.uri().path() == "/v1/client/volume-data" {
             let answer = Box::pin(volume_data::answer(self.shared(), request)).await;

@@ -5,6 +5,7 @@
 use revoada_core::go_syntax::format_duration_ns;
 use revoada_core::resource::ResourceRef;
 use revoada_core::versions::{ContentDifferences, MASKED};
+use revoada_scheduler::META_IMAGE;
 use serde_json::{Map, Value};
 
 /// The fields of a job that the cluster sets, and those that its groups repeat.
@@ -73,8 +74,7 @@ fn groups_of(job: &Value) -> Map<String, Value> {
         let (mut fields, tasks) = (outline(&group), list(&group["Tasks"]));
         fields.shift_remove("Tasks");
         for task in &tasks {
-            let mut own = outline(&task["Config"]);
-            own.extend(outline(task).into_iter().filter(|(field, _)| field != "Config"));
+            let mut own = task_outline(task);
             own.retain(|field, value| fields.get(field) != Some(value));
             if tasks.len() > 1 {
                 fields.insert(name(task), own.into());
@@ -92,6 +92,18 @@ fn groups_of(job: &Value) -> Map<String, Value> {
         groups.insert(name(&group), fields.into());
     }
     groups
+}
+
+/// Returns the outline of a task, with the options of its driver and the digest of its image among its own fields.
+fn task_outline(task: &Value) -> Map<String, Value> {
+    let (mut task, mut fields) = (task.clone(), outline(&task["Config"]));
+    let meta = task.get_mut("Meta").and_then(Value::as_object_mut);
+    if let Some(Value::String(recorded)) = meta.and_then(|meta| meta.shift_remove(META_IMAGE)) {
+        let digest = recorded.rsplit('@').next().unwrap_or_default();
+        fields.insert("build".to_owned(), digest.into());
+    }
+    fields.extend(outline(&task).into_iter().filter(|(field, _)| field != "Config"));
+    fields
 }
 
 /// Replaces each group that the other version lacks by a few words, instead of all its defaults.
@@ -160,6 +172,17 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_new_build_under_the_same_tag_is_one_short_line() {
+        let job = |digest: &str| {
+            let task = json!({"Config": {"image": "web"}, "Meta": {META_IMAGE: format!("web@sha256:{digest}")}});
+            json!({"TaskGroups": [{"Name": "web", "Tasks": [task]}]})
+        };
+        let found = job_differences(&job("aa"), &job("bb")).fields;
+        let lines: Vec<_> = found.iter().map(|field| (&*field.path, field.to.clone())).collect();
+        assert_eq!(lines, [("web.build", Some("sha256:bb".into()))]);
+    }
 
     #[test]
     fn differences_go_by_service_and_hide_what_looks_secret() {

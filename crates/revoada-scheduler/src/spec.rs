@@ -408,7 +408,7 @@ pub struct PortRequest {
     pub protocol: Option<crate::PortProtocol>,
     /// Its exact address, which wins over `host_network`. Nomad does not have this field.
     #[serde(rename = "HostIP")]
-    pub host_ip: Option<std::net::IpAddr>,
+    pub host_ip: Option<core::net::IpAddr>,
 }
 
 /// A volume that a group asks for.

@@ -16,7 +16,6 @@ use crate::hooks::HookList;
 use crate::hooks::volumes::NodeVolumes;
 use crate::processes::ProcessDriver;
 use crate::settings::AgentSettings;
-use crate::usage::NodeUsage;
 
 /// The parts of an agent that its runners share.
 pub(crate) struct AgentShared {
@@ -34,8 +33,6 @@ pub(crate) struct AgentShared {
     pub volumes: Arc<NodeVolumes>,
     /// The pauses of its containers for backups.
     pub pauses: PauseGate,
-    /// The measurements of its tasks and its machine.
-    pub usage: NodeUsage,
     /// Its hooks.
     pub hooks: HookList,
     /// Its runners. Nobody takes this lock while looking at a runner's board.

@@ -90,7 +90,7 @@ pub(super) fn of_tasks(agent: &NodeAgent, query: &ClientQuery) -> Response {
     let is_wanted = |of: &AllocationContext| wanted == Some((&*of.allocation.job.namespace, &*of.allocation.job.name));
     let mut runners = agent.shared().all_runners();
     runners.retain(|runner| is_wanted(&runner.context()));
-    let usage = &agent.shared().usage;
+    let usage = agent.usage();
     json_answer(&json!(usage.tasks(&|id| runners.iter().any(|runner| runner.id == id))))
 }
 

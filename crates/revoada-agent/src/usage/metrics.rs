@@ -2,8 +2,8 @@
 
 use revoada_scheduler::TaskPhase;
 
-use super::TaskKey;
 use super::meter::TaskMeter;
+use super::{NodeUsage, TaskKey};
 use crate::allocation::AgentShared;
 
 /// The values of one task.
@@ -52,14 +52,14 @@ const METRICS: [TaskMetric; 4] = [
 
 /// Returns the metrics of the tasks of all allocations that have not ended. The text has no end marker, so more metrics can
 /// follow.
-pub(crate) fn text(agent: &AgentShared) -> String {
+pub(crate) fn text(agent: &AgentShared, usage: &NodeUsage) -> String {
     let (states, mut tasks) = (agent.states.borrow().clone(), Vec::new());
     for runner in agent.all_runners() {
         let Some(state) = states.get(&runner.id).filter(|state| !state.status.is_terminal()) else {
             continue;
         };
         let (context, id) = (runner.context(), runner.id.to_string());
-        let (allocation, meters) = (&context.allocation, agent.usage.tasks.lock());
+        let (allocation, meters) = (&context.allocation, usage.tasks.lock());
         for (name, task) in &state.tasks {
             let meter = meters.get(&TaskKey {
                 allocation: runner.id,
