@@ -84,8 +84,16 @@ impl WorkState {
                 && allocation.job_version > target.version
                 && self.version_of(allocation).is_none_or(|version| differs(version))
         };
-        let mut allocations = self.allocations_of_job(&key);
-        let has_run = allocations.any(|one| one.group == group.name && has_started(one) && is_newer(one));
+        let own = || self.allocations_of_job(&key).filter(|one| one.group == group.name);
+        // Ended allocations are deleted after an hour, so a version in between that has none may have run.
+        let is_forgotten = |number: u64| {
+            let version = self.get::<JobVersion>(&(key.clone(), number));
+            version.is_none_or(|one| needs_new_allocations(&target.job, &one.job, &group.name))
+                && !own().any(|one| one.job_create_index == created && one.job_version == number)
+        };
+        let newest = self.newest_version(&key).map_or(0, |one| one.version);
+        let has_run =
+            own().any(|one| has_started(one) && is_newer(one)) || (target.version + 1..newest).any(is_forgotten);
         has_data && had_it && has_run && !group.update.as_ref().is_some_and(|update| update.auto_revert)
     }
 }

@@ -33,7 +33,9 @@ impl MoveObstacle {
         match self {
             Self::Data(volumes) => format!("{CANNOT_MOVE}its data is on this node ({})", volumes.join(", ")),
             Self::SharedPath => format!("{CANNOT_MOVE}it shares a path of this node with another service"),
-            Self::NoNode => format!("{CANNOT_MOVE}no other node meets its constraints and has room for it"),
+            Self::NoNode => {
+                format!("{CANNOT_MOVE}no other node meets its constraints, has room for it, and has its ports free")
+            }
         }
     }
 }

@@ -73,7 +73,7 @@ impl SchedulerBench {
         let command = WorkCommand::Revert {
             job: key("shop"),
             version: 0,
-            enforce_prior_version: Some(1),
+            enforce_prior_version: None,
             keeps_migrated: true,
             author: String::new(),
         };
@@ -124,6 +124,21 @@ fn a_service_that_has_run_on_its_volume_returns_only_with_auto_revert() {
         assert_eq!(bench.return_to_first() == ["db"], expected == "db2");
         assert_eq!(bench.declared_images(), [expected, "old"]);
     }
+}
+
+#[test]
+fn a_service_stays_on_its_volume_after_the_allocation_that_migrated_it_was_collected() {
+    let database = |image: &str| [on_volume(service("db", image, 1, &json!({})))];
+    let mut bench = updated(&database("old"), &database("migrates"));
+    bench.start_without_verdicts();
+    bench.send(project("service", &database("typo")));
+    for stopped in bench.allocations().iter().filter(|one| !one.is_live()) {
+        bench.report(stopped, with_status(ClientStatus::Complete));
+    }
+    bench.wait(2 * 3_600 * SECOND);
+    bench.send(WorkCommand::CollectGarbage);
+    assert!(bench.allocations().iter().all(|one| one.job_version != 1));
+    assert_eq!(bench.return_to_first(), ["db"]);
 }
 
 #[test]

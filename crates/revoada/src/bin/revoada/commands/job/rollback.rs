@@ -35,8 +35,8 @@ pub struct RollbackArguments {
     /// Waits until the job is healthy, and exits with 1 if it is not
     #[arg(long, conflicts_with = "dry_run")]
     pub wait: bool,
-    /// Answers the question of `undo`, which is the only one to ask.
-    #[arg(long, hide = true)]
+    /// Does not ask before it rolls back a service that has a volume
+    #[arg(long)]
     pub yes: bool,
 }
 
@@ -74,7 +74,14 @@ pub async fn run(context: &CommandContext, mut arguments: RollbackArguments, ask
         context.out.value(&result, || plan(context.out.device()))?;
         return Ok(CommandExit::Done);
     }
-    let has_question = asks && !arguments.yes;
+    let on_volumes = changed_groups_with_volumes(current.job.json(), target.job.json());
+    for group in &on_volumes {
+        context.out.warn(&format!(
+            "the service {group:?} has a volume, whose data a newer version may have migrated; a rollback does not undo that"
+        ));
+    }
+    let is_guess = arguments.version.is_none() && !on_volumes.is_empty() && crate::confirm::can_ask();
+    let has_question = (asks || is_guess) && !arguments.yes;
     if context.out.format(OutputFormat::Table) == OutputFormat::Table || has_question && crate::confirm::can_ask() {
         note(plan(OutputDevice::PLAIN).trim_end());
     }
@@ -112,7 +119,23 @@ pub async fn run(context: &CommandContext, mut arguments: RollbackArguments, ask
     Ok(CommandExit::Done)
 }
 
-/// Returns the named version, or else the newest earlier one that runs something else and whose rollout did not fail.
+/// Returns the groups of the current version that mount a volume, and whose tasks differ in the target.
+fn changed_groups_with_volumes<'a>(current: &'a Value, target: &Value) -> Vec<&'a str> {
+    fn items(list: &Value) -> impl Iterator<Item = &Value> {
+        list.as_array().into_iter().flatten()
+    }
+    let has_volume = |group: &&Value| {
+        let mut mounts = items(&group["Tasks"]).flat_map(|task| items(&task["Config"]["mount"]));
+        group["Volumes"].as_object().is_some_and(|all| !all.is_empty()) || mounts.any(|mount| mount["type"] == "volume")
+    };
+    let changes = |group: &&Value| {
+        items(&target["TaskGroups"]).any(|old| old["Name"] == group["Name"] && old["Tasks"] != group["Tasks"])
+    };
+    let groups = items(&current["TaskGroups"]).filter(has_volume).filter(changes);
+    groups.filter_map(|group| group["Name"].as_str()).collect()
+}
+
+/// Returns the named version, or else the newest earlier one that runs something else and was healthy, or did not fail.
 fn choose<'a>(
     earlier: &'a [KeptVersion],
     current: &KeptVersion,
@@ -121,9 +144,15 @@ fn choose<'a>(
     let missing = |message: String| CliError::new(ErrorKind::NotFound, message);
     let Some(number) = named else {
         let differs = |one: &KeptVersion| !job_differences(current.job.json(), one.job.json()).fields.is_empty();
-        let found = earlier
-            .iter()
-            .rfind(|one| !one.job.stop && !one.has_failed() && differs(one));
+        let fit = || {
+            earlier
+                .iter()
+                .filter(|one| !one.job.stop && !one.has_failed() && differs(one))
+        };
+        // The record of a failed rollout is deleted after an hour, but the mark of a healthy one stays.
+        let found = fit()
+            .rfind(|one| one.job.json()["Stable"] == true)
+            .or_else(|| fit().next_back());
         return found.ok_or_else(|| match earlier {
             [] => missing("the job has no earlier version".to_owned()),
             _ => missing("each earlier version has failed, stops the job, or equals the current one".to_owned()),

@@ -297,7 +297,8 @@ impl RolloutJudge {
             return RolloutVerdict::Failed { reason, culprit: None };
         }
         if self.unplaced_since.is_some_and(|since| now - since >= UNPLACED_LIMIT) {
-            let reason = obstacles(snapshot).join("; ");
+            let reason = obstacles(snapshot).join("; ")
+                + "; an update needs a node for every replica, so add one or deploy fewer replicas";
             return RolloutVerdict::Failed { reason, culprit: None };
         }
         let is_finishing = |one: &Allocation| one.is_running() && self.must_finish(&one.task_group);
