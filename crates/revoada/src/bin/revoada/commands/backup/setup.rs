@@ -21,16 +21,16 @@ pub struct SetupArguments {
     /// Interval between backups, or off [default: 6h]
     #[arg(long, value_name = "DURATION", value_parser = parse_interval)]
     every: Option<Duration>,
-    /// Number of the newest backups to keep [default: 20, with 7 daily and 4 weekly ones]
+    /// Number of the newest backups to keep [default: 20]
     #[arg(long, alias = "keep-last", value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     keep: Option<u32>,
-    /// Number of days whose last backups are kept
+    /// Number of days whose last backups are kept [default: 7]
     #[arg(long, value_name = "N")]
     keep_daily: Option<u32>,
-    /// Number of weeks whose last backups are kept
+    /// Number of weeks whose last backups are kept [default: 4]
     #[arg(long, value_name = "N")]
     keep_weekly: Option<u32>,
-    /// Number of months whose last backups are kept
+    /// Number of months whose last backups are kept [default: 0]
     #[arg(long, value_name = "N")]
     keep_monthly: Option<u32>,
     /// Longest pause of a service for the backup of its volumes [default: 8s]
@@ -53,6 +53,24 @@ pub fn describe(policy: &BackupPolicy) -> String {
         weekly,
         monthly,
     } = policy.keep;
+    let rules = [
+        (last, "newest"),
+        (daily, "daily"),
+        (weekly, "weekly"),
+        (monthly, "monthly"),
+    ];
+    let rules = rules.iter().filter(|(count, _)| *count > 0);
+    let kept = enumerated(&Vec::from_iter(rules.map(|(count, rule)| format!("{count} {rule}"))));
+    match policy.every_ms {
+        0 => format!("only on `revoada backup now`, keeping {kept}"),
+        ms => format!(
+            "every {}, keeping {kept}",
+            humantime::format_duration(Duration::from_millis(ms))
+        ),
+    }
+}
+
+pub async fn run(context: &CommandContext, arguments: SetupArguments) -> Result<(), CliError> {
     let request = SetupRequest {
         repository: arguments.repository.read()?,
         every_ms: arguments.every.map(milliseconds),
