@@ -2,7 +2,9 @@
 
 use serde_json::{Value, json};
 
+use super::rig::printed;
 use super::{JobsRig, raw_job};
+use crate::support::{PATIENCE, until};
 
 #[tokio::test]
 async fn a_compose_file_deletes_no_unrelated_job_of_its_name_and_warns_when_it_replaces_one() {
@@ -28,4 +30,55 @@ async fn a_compose_file_deletes_no_unrelated_job_of_its_name_and_warns_when_it_r
     assert!(!stderr(&apply, 0).contains(other));
     stderr(&delete, 0);
     assert!(!exists());
+}
+
+#[tokio::test]
+async fn two_projects_in_folders_of_the_same_name_are_not_merged() {
+    let mut rig = JobsRig::prepare("solo", 1);
+    rig.start().await;
+    let files = ["a/docker/compose.yaml", "b/docker/compose.yaml"];
+    for file in files {
+        std::fs::create_dir_all(rig.cluster.path().join(file).parent().unwrap()).unwrap();
+        rig.file(file, "services: {db: {image: localhost/pg}}");
+    }
+    let apply = ["apply", "-f", files[0], "-f", files[1]];
+    let refusal = printed(&rig.command(0, &apply).output().unwrap());
+    assert!(refusal.contains("have the project name docker"), "{refusal}");
+    assert!(rig.call(0, "GET", "/v1/job/docker", &Value::Null).is_err());
+    rig.revoada(0, &[&apply[..], &["--project-name", "one"]].concat());
+    rig.call(0, "GET", "/v1/job/one", &Value::Null).unwrap();
+}
+
+#[tokio::test]
+async fn a_port_leads_a_check_neither_to_another_machine_nor_to_another_program() {
+    let mut rig = JobsRig::prepare("solo", 1);
+    rig.start().await;
+    let other_program = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let number = other_program.local_addr().unwrap().port();
+    let submit = async |id: &str, port: Value| {
+        let mut job = raw_job(id, "exec sleep 600");
+        let check = json!({"Name": "c", "Type": "tcp", "Interval": 1_000_000_000, "Timeout": 1_000_000_000});
+        let group = &mut job["TaskGroups"][0];
+        group["Networks"] = json!([{"ReservedPorts": [port]}]);
+        group["Services"] = json!([{"Name": id, "Provider": "nomad", "PortLabel": "a", "Checks": [check]}]);
+        rig.submit(0, &job).await;
+    };
+    let shows = async |path: &str, text: &str| {
+        until(text, PATIENCE, async || {
+            let answer = rig.call(0, "GET", path, &Value::Null)?.to_string();
+            answer.contains(text).then_some(()).ok_or(answer)
+        })
+        .await;
+    };
+    // An address for documentation. The task never starts, so no check runs.
+    submit("far", json!({"Label": "a", "Value": 9200, "HostIP": "203.0.113.7"})).await;
+    shows("/v1/job/far/allocations", "which this node does not have").await;
+    submit(
+        "udp",
+        json!({"Label": "a", "Value": number, "HostNetwork": "loopback", "Protocol": "udp"}),
+    )
+    .await;
+    let allocation = rig.runs(0, "udp", 1).await.remove(0);
+    let checks = format!("/v1/client/allocation/{}/checks", allocation["ID"].as_str().unwrap());
+    shows(&checks, "open only for UDP").await;
 }
