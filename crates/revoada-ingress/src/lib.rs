@@ -1,0 +1,1 @@
+//! The ingress of a revoada cluster: its routes, and the proxy on each node.

@@ -1,0 +1,1 @@
+//! The process that serves one copy of a mirrored volume.

@@ -1,0 +1,1 @@
+//! The protocol of revoada's mirrored volumes, without I/O.
