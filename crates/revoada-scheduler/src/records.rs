@@ -628,6 +628,9 @@ pub struct WorkNode {
     pub drain: Option<NodeDrain>,
     /// `revoada drain` or `revoada quarantine` took it out of service, which drains it too.
     pub cordoned: bool,
+    /// It is the witness of a pair: it votes, and gets no allocations, volumes or routes.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub witness: bool,
     /// It is forgotten as soon as none of its exclusive allocations may run.
     pub purged: bool,
     /// Its agent's description of it.

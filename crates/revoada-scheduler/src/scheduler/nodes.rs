@@ -15,7 +15,7 @@ use crate::{
 
 impl WorkNode {
     pub(super) const fn is_eligible(&self) -> bool {
-        !self.ineligible && !self.cordoned && self.drain.is_none()
+        !self.ineligible && !self.cordoned && !self.witness && self.drain.is_none()
     }
 
     /// Returns true if it takes new allocations.
