@@ -187,6 +187,16 @@ const PEERS: &[PeerRecipe] = &[
         &["oci-conformance"],
         &["github.com/opencontainers/distribution-spec/conformance"],
     ),
+    // The test CA of Let's Encrypt, and its DNS server. Debian's is too old for renewal information.
+    programs(
+        "pebble",
+        "pebble",
+        &["pebble", "pebble-challtestsrv"],
+        &[
+            "github.com/letsencrypt/pebble/v2/cmd/pebble",
+            "github.com/letsencrypt/pebble/v2/cmd/pebble-challtestsrv",
+        ],
+    ),
     programs("checker", "checker", &["checker"], &["revoada.dev/peers/checker"]),
     PeerRecipe {
         module: "etcd-e2e",
@@ -291,7 +301,7 @@ Names (default: all):
   etcd, etcd-benchmark, etcd-clients, etcd-e2e, etcd-client-rs, etcd-3.4,
   etcdctl-3.4, etcd-gateway-python, kubernetes, kubernetes-e2e,
   kubernetes-clients, coredns, containerd, nomad, oci-conformance, checker,
-  axe-core, restic
+  axe-core, restic, pebble
 ";
 
 /// Returns the names of the peers that tests need, the long ones included.

@@ -1,0 +1,123 @@
+//! An issuer's copy of the records, and what follows from them for all hosts together.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::{CertificateDemand, IssuerStopped};
+use crate::acme::AcmeFailure;
+use crate::local_ca::LocalCa;
+use crate::plan::{self, CertificateStep};
+use crate::record::{CertificateRecord, IssuedCertificate, PendingChallenge};
+use crate::{CertificateStatus, CertificatesStatus, PublishedCertificates};
+
+/// The most records in one write.
+const WRITES_MAX: usize = 16;
+
+pub(super) struct IssuerState {
+    pub demand: Arc<CertificateDemand>,
+    pub local_ca: Option<LocalCa>,
+    pub records: BTreeMap<String, CertificateRecord>,
+    /// The reasons why hosts do not use their Secrets.
+    pub refusals: BTreeMap<String, String>,
+    /// The first write that has failed.
+    pub stopped: Option<IssuerStopped>,
+}
+
+/// The new records of hosts; none deletes one.
+pub(super) type RecordChanges = Vec<(String, Option<CertificateRecord>)>;
+
+impl IssuerState {
+    /// Returns up to [`WRITES_MAX`] changes: accepted Secrets, certificates of the local CA, and hosts without a route.
+    pub fn changes(&mut self, local_ca: &LocalCa, now_ms: u64) -> RecordChanges {
+        let (demand, empty, mut changes) = (self.demand.clone(), CertificateRecord::default(), Vec::new());
+        self.refusals.retain(|host, _| demand.hosts.contains_key(host));
+        for (host, wish) in &demand.hosts {
+            let before = self.records.get(host).unwrap_or(&empty);
+            let choice = plan::choose_secret(host, wish, before.own.as_ref(), &demand.secrets, now_ms);
+            match choice.refusal {
+                Some(refusal) => self.refusals.insert(host.clone(), refusal),
+                None => self.refusals.remove(host),
+            };
+            let is_local = |record: &_| {
+                plan::next_step(host, record, &demand.settings, now_ms) == Some(CertificateStep::IssueLocally)
+            };
+            if changes.len() == WRITES_MAX || choice.own == before.own && !is_local(before) {
+                continue;
+            }
+            let mut record = CertificateRecord {
+                own: choice.own,
+                ..before.clone()
+            };
+            if is_local(&record) {
+                match local_ca.issue(host, now_ms) {
+                    Ok(certificate) => {
+                        (record.issued, record.failure) =
+                            (Some(IssuedCertificate::new(None, certificate, now_ms)), None)
+                    }
+                    Err(error) => {
+                        let failure = AcmeFailure::refusal(format!("the local CA cannot certify this name: {error}"));
+                        record.failure = Some(plan::after_failure(
+                            before.failure.as_ref(),
+                            &failure,
+                            &demand.settings,
+                            now_ms,
+                        ));
+                    }
+                }
+            }
+            changes.push((host.clone(), Some(record)));
+        }
+        let unused = self
+            .records
+            .iter()
+            .filter(|(host, _)| !demand.hosts.contains_key(*host));
+        let unused = unused.filter_map(|(host, record)| {
+            let rest = plan::without_route(record, now_ms);
+            (rest.as_ref() != Some(record)).then(|| (host.clone(), rest))
+        });
+        let room = WRITES_MAX - changes.len();
+        changes.extend(unused.take(room));
+        changes
+    }
+
+    /// Returns the work with the CA that is due. A host waits until its record has the Secret that it should use.
+    pub fn due_at_ca(&self, now_ms: u64) -> Vec<(String, CertificateStep)> {
+        let (demand, empty) = (&*self.demand, CertificateRecord::default());
+        let due = demand.hosts.iter().filter_map(|(host, wish)| {
+            let record = self.records.get(host).unwrap_or(&empty);
+            let step = plan::next_step(host, record, &demand.settings, now_ms)
+                .filter(|step| *step != CertificateStep::IssueLocally)?;
+            let choice = plan::choose_secret(host, wish, record.own.as_ref(), &demand.secrets, now_ms);
+            (choice.own == record.own).then(|| (host.clone(), step))
+        });
+        due.collect()
+    }
+
+    pub fn status(&self, now_ms: u64) -> CertificatesStatus {
+        let empty = CertificateRecord::default();
+        let hosts = self.demand.hosts.keys().map(|host| {
+            let (record, refusal) = (self.records.get(host).unwrap_or(&empty), self.refusals.get(host));
+            let status =
+                CertificateStatus::of(host, record, refusal.map(String::as_str), &self.demand.settings, now_ms);
+            (host.clone(), status)
+        });
+        CertificatesStatus {
+            hosts: hosts.collect(),
+            local_ca: self.local_ca.as_ref().map(|local_ca| local_ca.root.clone()),
+        }
+    }
+
+    pub fn next_version(&self, before: &PublishedCertificates, now_ms: u64) -> Option<PublishedCertificates> {
+        let routed = || {
+            self.records
+                .iter()
+                .filter(|(host, _)| self.demand.hosts.contains_key(*host))
+        };
+        let challenges = routed().filter_map(|(_, record)| match record.order.as_ref()?.challenge.as_ref()? {
+            PendingChallenge::Http { token, answer } => Some((token.clone(), answer.clone())),
+            PendingChallenge::Dns { .. } => None,
+        });
+        let certificates = routed().filter_map(|(host, record)| Some((host, record.served(now_ms)?)));
+        before.next(certificates, challenges.collect(), self.status(now_ms).warning(now_ms))
+    }
+}
