@@ -109,6 +109,7 @@ fn settings(folder: &std::path::Path) -> AgentSettings {
         registry: None,
         watchdog: None,
         peers: Arc::new(|_| Box::pin(std::future::pending())),
+        switch: None,
     }
 }
 

@@ -23,6 +23,11 @@ pub fn helper_main(arguments: &[OsString]) -> ExitCode {
             cgroups::leave_service();
             Err(Command::new(program).args(rest).exec())
         }
+        (Some("switch"), rest) => {
+            crate::system::close_inherited();
+            cgroups::leave_service();
+            return revoada_switch::switch_main(rest);
+        }
         (Some("enter"), rest) => return confinement::enter_main(rest),
         (Some("supervise"), [folder]) => supervisor::supervise_main(folder.as_ref()),
         (Some("guard"), [device]) => guard::guard_main(device.as_ref()),
@@ -51,15 +56,16 @@ pub fn helper_main(arguments: &[OsString]) -> ExitCode {
     )
 }
 
-/// Ends all tasks, containers and supervisors of the agent with this folder, whose node does not run, and waits for
-/// that: as their jobs say if `gently`, for 30 s at most, otherwise as a power loss does. Returns their number; 0
+/// Ends all tasks, containers and supervisors and the switch of the agent with this folder, whose node does not run, and
+/// waits for that: as their jobs say if `gently`, for 30 s at most, otherwise as a power loss does. Returns their number; 0
 /// without the folder.
 ///
 /// # Errors
 /// A process survives SIGKILL, or the engine does not delete a container.
 pub fn kill_tasks(folder: &Path, gently: bool) -> io::Result<usize> {
     let count = halt::halt(folder, &folders::allocation_ids(folder), gently);
-    containers::remove_all(folder).and(count)
+    let switch = revoada_switch::end_switch(&folder.join(revoada_switch::FOLDER_NAME));
+    containers::remove_all(folder).and(switch).and(count)
 }
 
 /// Deletes the named volumes of the agent with this folder from the container engine, after [`kill_tasks`] and before

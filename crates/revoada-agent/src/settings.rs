@@ -76,6 +76,8 @@ pub struct AgentSettings {
     pub watchdog: Option<PathBuf>,
     /// The way to other allocations.
     pub peers: PeerDialer,
+    /// The node's switch; without one, allocations get no address.
+    pub switch: Option<revoada_switch::SwitchHandle>,
 }
 
 /// Returns the registries that the cluster mirrors. It may block.

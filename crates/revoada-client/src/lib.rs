@@ -30,6 +30,7 @@ mod http;
 pub mod job_reports;
 pub mod login;
 pub mod message;
+pub mod network;
 pub mod nomad;
 pub mod nomad_answers;
 mod path;

@@ -32,6 +32,9 @@ pub(crate) struct HostContext<'a> {
     /// The tags of the cluster's registry, once the content has started.
     #[cfg(feature = "jobs")]
     pub tags: Option<Arc<dyn revoada_jobs::PushedTags>>,
+    /// The node's switch, once the network has started.
+    #[cfg(feature = "jobs")]
+    pub switch: Option<revoada_network::SwitchHandle>,
     /// The hooks that subsystems add for the agent, in the order in which they prepare an allocation.
     #[cfg(feature = "jobs")]
     pub hooks: Vec<Arc<dyn revoada_jobs::AllocationHook>>,

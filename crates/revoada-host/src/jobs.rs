@@ -57,6 +57,7 @@ pub(crate) struct AgentPlace<'a> {
     pub roster: Arc<dyn WorkRoster>,
     pub upstreams: MirroredRegistries,
     pub hooks: Vec<Arc<dyn AllocationHook>>,
+    pub switch: Option<revoada_network::SwitchHandle>,
 }
 
 impl NodeJobs {
@@ -78,6 +79,7 @@ impl NodeJobs {
             rpc: node.rpc.clone(),
             roster: host.roster.clone(),
             hooks: std::mem::take(&mut host.hooks),
+            switch: host.switch.clone(),
             upstreams: Arc::new(move || content.upstream_registries()),
         };
         let leader = LeaderSettings {
@@ -216,11 +218,12 @@ fn agent_settings(place: &AgentPlace<'_>, node: NodeId, folder: &Path) -> io::Re
         registry,
         watchdog: config.watchdog.clone(),
         peers: Arc::new(|_| Box::pin(async { Err(io::ErrorKind::NotConnected.into()) })),
+        switch: place.switch.clone(),
     })
 }
 
 /// Returns the path of this program. After an upgrade has replaced the file, that is the new one (proc(5), `exe`).
-fn own_program() -> io::Result<PathBuf> {
+pub(crate) fn own_program() -> io::Result<PathBuf> {
     let path = std::env::current_exe()?;
     let replaced = path
         .to_str()

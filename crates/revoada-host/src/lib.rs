@@ -27,6 +27,8 @@ pub mod joining;
 mod kubernetes;
 mod listen;
 mod login_secret;
+#[cfg(feature = "jobs")]
+mod network;
 mod node;
 mod options;
 mod page;

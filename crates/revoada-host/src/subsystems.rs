@@ -38,6 +38,8 @@ pub(crate) async fn start(
         tracing::warn!("{why}");
     }
     #[cfg(feature = "jobs")]
+    list.add_if(crate::network::start(node, host).await?);
+    #[cfg(feature = "jobs")]
     #[cfg_attr(not(feature = "content"), expect(unused_variables, reason = "only content uses it"))]
     let jobs = list.add_if(crate::jobs::NodeJobs::start(node, host).await?);
     #[cfg(feature = "backup")]

@@ -86,6 +86,7 @@ impl TestMachine {
             registry: None,
             watchdog: None,
             peers,
+            switch: None,
         };
         let own = [
             ("HOME", path),

@@ -107,6 +107,7 @@ impl AgentBench {
             registry: None,
             watchdog: None,
             peers: Arc::new(|_| Box::pin(async { Err(std::io::ErrorKind::NotConnected.into()) })),
+            switch: None,
         };
         Self {
             agent: NodeAgent::start(settings.clone(), Vec::new()).await.unwrap(),

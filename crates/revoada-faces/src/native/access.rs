@@ -73,6 +73,7 @@ impl RoutePermission {
             (true, "status" | "health" | "members" | "login", "", _) => Self::AnyUser,
             (true, ..) if path == "/metrics" => last_known(METRICS),
             (true, "history" | "events" | "chain", ..) => last_known(NODES),
+            (true, "network", "check", "") => last_known(NODES),
             (true, "declaration" | "rollout", ..) => confirmed(Get, CLUSTERS),
             (true, "snapshot", ..) => confirmed(Get, SNAPSHOTS),
             (true, "audit", ..) => confirmed(Get, AUDIT_LOGS),

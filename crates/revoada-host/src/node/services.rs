@@ -294,6 +294,8 @@ fn host_context<'a>(
         #[cfg(feature = "jobs")]
         tags: None,
         #[cfg(feature = "jobs")]
+        switch: None,
+        #[cfg(feature = "jobs")]
         hooks: Vec::new(),
     }
 }

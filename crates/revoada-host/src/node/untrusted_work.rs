@@ -42,6 +42,8 @@ impl UntrustedWork<'_> {
         let roster = Arc::new(UntrustedRoster(self.node.clone()));
         let rpc = NodeRpc::new(self.transport.clone(), roster.clone());
         subsystems.add(RpcSubsystem(rpc.clone()));
+        let network = crate::network::settings(&options.config, &rpc, roster.clone(), self.address.clone()).await?;
+        let network = subsystems.add(revoada_network::NodeNetwork::new(network));
         let place = AgentPlace {
             config: &options.config,
             site: options.config.site(None),
@@ -52,6 +54,7 @@ impl UntrustedWork<'_> {
             roster,
             upstreams: self.upstreams(),
             hooks: Vec::new(),
+            switch: Some(network.switch()),
         };
         subsystems.add(NodeJobs::start_agent(place, None).await?);
         #[cfg(feature = "content")]

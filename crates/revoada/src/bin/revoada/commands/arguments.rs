@@ -229,6 +229,8 @@ Examples:
     /// Ends a node's drain or quarantine (alias: uncordon)
     #[command(alias = "uncordon", after_help = commands::role_request::help("revoada restore node-1"))]
     Restore(commands::role_request::OfNode),
+    /// Tests the network between containers
+    Network(commands::network::NetworkArguments),
 
     /// Validates a declaration, without a cluster
     Check(commands::check::CheckArguments),

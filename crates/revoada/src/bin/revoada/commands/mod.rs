@@ -47,6 +47,7 @@ pub mod login;
 pub mod man;
 pub mod members;
 pub mod migrate;
+pub mod network;
 pub mod node;
 mod node_logs;
 mod permissions;
@@ -146,6 +147,7 @@ pub async fn run(context: &CommandContext, command: CliCommand) -> CommandOutcom
         CliCommand::Check(arguments) => Box::pin(ready(check::run(context, &arguments))),
         CliCommand::Content(arguments) => Box::pin(content::run(context, arguments)),
         CliCommand::Snapshot(arguments) => Box::pin(snapshot::run(context, arguments)),
+        CliCommand::Network(arguments) => Box::pin(network::run(context, arguments)),
         CliCommand::Backup(arguments) => Box::pin(backup::run(context, arguments)),
         CliCommand::Migrate(arguments) => Box::pin(async move { migrate::run(context, &arguments).await }),
         CliCommand::Chain(arguments) => Box::pin(chain::run(context, arguments)),
