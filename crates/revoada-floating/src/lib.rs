@@ -34,4 +34,4 @@ pub use keeper_link::{KeeperCommand, end_keeper};
 pub use node::{FLOATING_FOLDER, FloatingAssignment, FloatingNode, FloatingReport, FloatingRole, known_address};
 pub use plan::{FloatingCandidate, SILENCE_MIN, choose_owner};
 pub use settings::{FloatingSettings, FloatingStatus, InvalidFloatingSettings};
-pub use survey::{FloatingObstacle, admit, survey_new_address};
+pub use survey::{FloatingObstacle, admit, is_in_subnet_of, survey_new_address};

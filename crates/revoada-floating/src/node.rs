@@ -118,11 +118,6 @@ impl FloatingNode {
         }
     }
 
-    /// Returns the address of the last assignment.
-    pub fn address(&self) -> Option<IpAddr> {
-        self.state.address
-    }
-
     /// Follows an assignment. Other nodes reach this one at `own`, and `ingress` is none unless its ingress has its ports.
     ///
     /// Not cancel-safe: a keeper may have started without a record.

@@ -70,6 +70,14 @@ fn is_host_of(own: &InterfaceAddress, address: IpAddr) -> bool {
     own_bits & !host_mask == bits & !host_mask && bits & host_mask != 0 && !is_broadcast
 }
 
+/// Returns true if `address` is in the subnet of `own`, an address of this machine.
+pub async fn is_in_subnet_of(own: IpAddr, address: IpAddr) -> bool {
+    let Ok(netlink) = Netlink::open() else { return false };
+    let all = netlink.addresses().await.unwrap_or_default();
+    all.iter()
+        .any(|found| found.address == own && is_host_of(found, address))
+}
+
 /// Finds the interface for the address: the one in its subnet, or else the one that has the address `fallback`.
 pub(crate) async fn find_place(
     netlink: &Netlink,

@@ -25,6 +25,7 @@ use revoada_node::untrusted::UntrustedNode;
 use tokio::time::MissedTickBehavior;
 
 use crate::config::{NodeConfig, SeedName, SeedNodes};
+use crate::floating_address::KnownFloatingAddress;
 
 /// The file with the address at which a member has reached this machine when it joined.
 pub const JOINED_AT: &str = "joined-at";
@@ -35,6 +36,7 @@ pub(crate) struct ConfiguredAddresses {
     /// The configured address of this node, unless it has to find it out.
     fixed: Option<SocketAddr>,
     seeds: SeedNodes,
+    floating: KnownFloatingAddress,
     /// The last addresses of each host name.
     resolved: Mutex<BTreeMap<SeedName, BTreeSet<SocketAddr>>>,
 }
@@ -46,6 +48,7 @@ impl ConfiguredAddresses {
             listen: config.listen,
             fixed: (!found_out).then(|| config.address()),
             seeds: config.seeds.clone(),
+            floating: KnownFloatingAddress::of(&config.folder),
             resolved: Mutex::default(),
         }
     }
@@ -78,6 +81,9 @@ impl ConfiguredAddresses {
             }
         }
         let is_present = |ip: &IpAddr| present.is_some_and(|present| present.ip() == *ip);
+        // The kernel chooses the floating address if the machine has lost its own, and others would follow it to the next owner.
+        let is_floating = |ip: &IpAddr| !is_present(ip) && self.floating.get() == Some(*ip);
+        reached.retain(|ip, _| !is_floating(ip));
         // Loopback is right only if all others are on this machine.
         let best = reached
             .iter()
@@ -89,7 +95,12 @@ impl ConfiguredAddresses {
         let at = |ip| SocketAddr::new(ip, self.listen.port());
         match best {
             Some((ip, _)) => at(*ip),
-            None => present.unwrap_or_else(|| at(self.address_without_peers().unwrap_or(loopback))),
+            None => present.unwrap_or_else(|| {
+                at(self
+                    .address_without_peers()
+                    .filter(|ip| !is_floating(ip))
+                    .unwrap_or(loopback))
+            }),
         }
     }
 

@@ -41,12 +41,26 @@ async fn bind_when_free(address: SocketAddr, all: bool) -> io::Result<TcpListene
     }
 }
 
-fn bind_one(address: SocketAddr) -> io::Result<TcpListener> {
+fn socket_for(address: SocketAddr) -> io::Result<TcpSocket> {
     let socket = match address {
         SocketAddr::V4(_) => TcpSocket::new_v4()?,
         SocketAddr::V6(_) => TcpSocket::new_v6()?,
     };
     socket.set_reuseaddr(true)?;
+    Ok(socket)
+}
+
+fn bind_one(address: SocketAddr) -> io::Result<TcpListener> {
+    let socket = socket_for(address)?;
+    socket.bind(address)?;
+    socket.listen(BACKLOG)
+}
+
+/// Binds an address that the machine may get only later.
+pub(crate) fn bind_absent(address: SocketAddr) -> io::Result<TcpListener> {
+    let socket = socket_for(address)?;
+    // This option applies to sockets of IPv6 too.
+    rustix::net::sockopt::set_ip_freebind(&socket, true)?;
     socket.bind(address)?;
     socket.listen(BACKLOG)
 }

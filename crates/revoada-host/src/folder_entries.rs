@@ -2,6 +2,8 @@
 
 /// The folder of restic's cache, and of a backup's temporary files.
 pub(crate) const RESTIC_FOLDER: &str = "restic";
+/// The folder of the floating address, and of the process that holds it.
+pub(crate) const FLOATING_FOLDER: &str = "floating-address";
 /// The folder of the blobs.
 pub(crate) const CONTENT_FOLDER: &str = "content";
 /// The file that exists while the node is fenced.

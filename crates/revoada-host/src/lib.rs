@@ -15,6 +15,7 @@ pub mod config;
 mod content;
 pub mod engine_files;
 mod faces;
+mod floating_address;
 mod folder_entries;
 mod group;
 mod host_context;

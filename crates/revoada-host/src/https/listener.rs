@@ -9,14 +9,15 @@ use revoada_core::limits;
 use revoada_net::listener::{Connections, PlacedConnection};
 use revoada_net::{handshake, tls};
 use revoada_store::access::AccessControl;
-use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
+use super::floating_listener::ApiSockets;
 use super::names::CertificateNames;
 use super::{HttpsCertificateError, KubernetesGateway, NodeCertificates};
 use crate::bind::bind;
 use crate::boot::BootError;
+use crate::floating_address::KnownFloatingAddress;
 use crate::listen::{
     ConnectionCredentials, HANDSHAKE_MAX, ListenerCaller, ListenerOrigins, ServiceSlot, answer, http_server,
 };
@@ -25,7 +26,7 @@ use crate::page::PageSlot;
 
 /// The HTTP API on TCP.
 pub(crate) struct HttpsListener {
-    listener: TcpListener,
+    listener: ApiSockets,
     acceptor: TlsAcceptor,
     origins: ListenerOrigins,
     pub certificates: Arc<NodeCertificates>,
@@ -40,7 +41,8 @@ impl HttpsListener {
     ) -> Result<Option<Self>, BootError> {
         let config = &options.config;
         let Some(http) = &config.http else { return Ok(None) };
-        let names = CertificateNames::validate(&config.name, http)?;
+        let floating = KnownFloatingAddress::of(&config.folder);
+        let names = CertificateNames::validate(&config.name, http)?.with_floating(floating.clone());
         let certificates = NodeCertificates::open(&config.folder, names, announced, (options.clock_ms)());
         let certificates = Arc::new(certificates.map_err(|error| match error {
             HttpsCertificateError::Tls(error) => error.into(),
@@ -51,8 +53,9 @@ impl HttpsListener {
         let server = tls::server_with(certificates.clone(), http.client_ca.as_deref(), &[b"http/1.1"])?;
         let (address, hint) = (http.listen, "");
         let listener = bind(address).await;
+        let listener = listener.map_err(|source| BootError::Listen { address, hint, source })?;
         Ok(Some(Self {
-            listener: listener.map_err(|source| BootError::Listen { address, hint, source })?,
+            listener: ApiSockets::new(listener, address, floating),
             acceptor: TlsAcceptor::from(server),
             origins: origins.on_https(address, certificates.clone()),
             certificates,

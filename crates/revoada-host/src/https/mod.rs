@@ -14,6 +14,7 @@
 
 mod authority;
 mod certificates;
+mod floating_listener;
 mod gateway;
 mod issuer;
 mod keeper;

@@ -11,6 +11,7 @@ use rustls::pki_types::ServerName;
 
 use crate::boot::BootError;
 use crate::config::HttpConfig;
+use crate::floating_address::KnownFloatingAddress;
 
 /// The kernel's IPv4 routes as a tree, in which `/32 host LOCAL` follows each address of this machine.
 const IPV4_ROUTES: &str = "/proc/net/fib_trie";
@@ -20,6 +21,7 @@ const IPV4_ROUTES: &str = "/proc/net/fib_trie";
 pub(super) struct CertificateNames {
     configured: Vec<String>,
     listen: IpAddr,
+    floating: Option<KnownFloatingAddress>,
 }
 
 /// Returns true for an IP address, a host name, or a host name after `*.`.
@@ -39,12 +41,20 @@ impl CertificateNames {
         Ok(Self {
             configured: always.into_iter().chain(http.names.iter().cloned()).collect(),
             listen: http.listen.ip(),
+            floating: None,
         })
+    }
+
+    /// Adds the floating address. Every node has it in its certificate all the time, so that it can take over at once.
+    pub fn with_floating(self, floating: KnownFloatingAddress) -> Self {
+        let floating = Some(floating);
+        Self { floating, ..self }
     }
 
     /// Returns all names and addresses that the node has now, sorted. Reads files of the kernel.
     pub fn present(&self, announced: IpAddr) -> Vec<String> {
         let mut addresses = vec![self.listen, announced, Ipv4Addr::LOCALHOST.into()];
+        addresses.extend(self.floating.as_ref().and_then(KnownFloatingAddress::get));
         if self.listen.is_unspecified() {
             let ipv4 = fs::read_to_string(IPV4_ROUTES).unwrap_or_default();
             // A listener on all IPv6 addresses has those of IPv4 as well.

@@ -18,7 +18,7 @@ use super::REMOVED_FILE;
 use crate::access::ACCESS_FILE;
 use crate::boot::BootError;
 use crate::config::{JobsConfig, NodeConfig};
-use crate::folder_entries::{CONTENT_FOLDER, FENCE_FILE, PROGRAMS_FOLDER, RESTIC_FOLDER};
+use crate::folder_entries::{CONTENT_FOLDER, FENCE_FILE, FLOATING_FOLDER, PROGRAMS_FOLDER, RESTIC_FOLDER};
 
 /// The file with the digest of the cluster that owns the folder.
 const CLUSTER_FILE: &str = "cluster";
@@ -38,6 +38,7 @@ const ENTRIES: &[&str] = &[
     "disks.json",
     "events.json",
     FENCE_FILE,
+    FLOATING_FOLDER,
     "generation",
     "http.crt",
     "http.former.crt",

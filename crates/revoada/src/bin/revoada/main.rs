@@ -56,6 +56,12 @@ fn main() -> ExitCode {
     if std::env::args_os().nth(1).is_some_and(|command| command == "task") {
         return revoada_agent::helper_main(&std::env::args_os().skip(2).collect::<Vec<_>>());
     }
+    if std::env::args_os()
+        .nth(1)
+        .is_some_and(|command| command == revoada_floating::KEEPER_COMMAND)
+    {
+        return revoada_floating::keeper_main(&std::env::args_os().skip(2).collect::<Vec<_>>());
+    }
     // With huge pages an idle node would take half as much memory again. The allocator is built not to ask for them, but a
     // kernel may give them to everybody. One that does not know the call has none.
     let _ = rustix::thread::disable_transparent_huge_pages(true);

@@ -61,6 +61,9 @@ pub fn served_address(folder: &LocalClusterFolder, record: &LocalClusterRecord) 
 
 /// Ends the tasks of the node with this folder, which does not run: as their jobs say if `gently`, otherwise at once.
 pub async fn end_tasks(node: &Path, gently: bool) -> Result<(), CliError> {
+    let released = revoada_floating::end_keeper(&node.join(revoada_floating::FLOATING_FOLDER)).await;
+    released
+        .map_err(|error| CliError::because(ErrorKind::Unavailable, "cannot give up the floating address", &error))?;
     let folder = node.join(JobsConfig::FOLDER);
     let message = format!("cannot stop the tasks in {}", folder.display());
     let ended = tokio::task::spawn_blocking(move || revoada_agent::kill_tasks(&folder, gently)).await;

@@ -1,0 +1,215 @@
+//! The leader's issuer, with its records in the keyspace. No snapshot holds them, and no API reads them.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use revoada_attest::NodeId;
+use revoada_certificates::{CertificateDemand, CertificateIssuer, IssuerCluster, IssuerStopped, RecordWrite};
+use revoada_core::error::ErrorChain;
+use revoada_core::keyspace::{Compare, CompareRelation, CompareTarget, KeyRange, RangeQuery, Txn, TxnOp};
+use revoada_core::roles::MemberLiveness;
+use revoada_mesh::keyspace::WallClock;
+use revoada_mesh::membership::GossipView;
+use revoada_mesh::runtime::Instant as _;
+use revoada_net::backoff::Backoff;
+use revoada_net::random::insecure_random_u64;
+use revoada_store::{Consistency, Keyspace};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::secrets::TlsSecrets;
+use super::{CertificatesNode, LOOK_INTERVAL};
+use crate::demand::{CommittedIngress, IngressDemand};
+
+/// The prefix of the issuer's records.
+const RECORDS: &str = "\0ingress-certificates/";
+/// The id of the issuer that may write them. A former leader's write would otherwise be forwarded to its successor.
+const WRITER: &str = "\0ingress-certificates-writer";
+/// The longest wait until every ingress has a challenge. One node that is cut off must not block all certificates.
+const CHALLENGE_WAIT_MAX: Duration = Duration::from_secs(20);
+/// The time after a node's death for which it is still waited for: its ingress outlives a restart.
+const RESTART_WAIT_MAX: Duration = Duration::from_secs(60);
+const RESTART_PAUSE: Backoff = Backoff::new(LOOK_INTERVAL, Duration::from_secs(10));
+
+/// A node's last word on the certificates.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct NodeConfirmation {
+    pub version: u64,
+    /// Its ingress serves that version. Otherwise it does not run, and no CA can ask it.
+    pub serves: bool,
+}
+
+/// The issuer of one term.
+pub(super) struct IssuerTerm {
+    pub issuer: CertificateIssuer,
+    pub cluster: Arc<TermCluster>,
+}
+
+/// The cluster, as the issuer of one term sees it.
+pub(super) struct TermCluster {
+    /// A random number that tells this term from all others.
+    pub id: u64,
+    pub confirmations: watch::Sender<BTreeMap<NodeId, NodeConfirmation>>,
+    keyspace: Arc<dyn Keyspace>,
+    demand: Arc<dyn IngressDemand>,
+    gossip: watch::Receiver<GossipView>,
+    clock_ms: WallClock,
+}
+
+fn stopped(error: &(dyn std::error::Error + 'static)) -> IssuerStopped {
+    let reason = ErrorChain(error).to_string();
+    IssuerStopped { reason }
+}
+
+#[async_trait]
+impl IssuerCluster for TermCluster {
+    fn now_ms(&self) -> u64 {
+        (self.clock_ms)()
+    }
+
+    async fn write(&self, writes: Vec<RecordWrite>) -> Result<(), IssuerStopped> {
+        let operations = writes.into_iter().map(|RecordWrite { key, value }| {
+            let key = Bytes::from(format!("{RECORDS}{key}"));
+            match value {
+                Some(value) => TxnOp::put(key, value),
+                None => TxnOp::delete(KeyRange::One(key)),
+            }
+        });
+        let is_writer = Compare {
+            range: KeyRange::One(WRITER.into()),
+            target: CompareTarget::Value(self.id.to_string().into()),
+            relation: CompareRelation::default(),
+        };
+        let txn = Txn {
+            compares: vec![is_writer],
+            ..Txn::always(operations.collect())
+        };
+        let (_, answer) = self.keyspace.txn(txn).await.map_err(|error| stopped(&error))?;
+        let reason = "another node has taken over the certificates".to_owned();
+        answer.succeeded.then_some(()).ok_or(IssuerStopped { reason })
+    }
+
+    async fn served(&self, version: u64) -> bool {
+        let nodes = self
+            .demand
+            .committed()
+            .map(|committed| committed.nodes.clone())
+            .unwrap_or_default();
+        let is_long_dead = |node: &NodeId| {
+            let gossip = self.gossip.borrow();
+            gossip
+                .get(node)
+                .is_some_and(|peer| peer.membership == MemberLiveness::Dead && peer.since.elapsed() > RESTART_WAIT_MAX)
+        };
+        let awaited: Vec<NodeId> = nodes.into_iter().filter(|node| !is_long_dead(node)).collect();
+        let mut confirmations = self.confirmations.subscribe();
+        let all_have_it = confirmations.wait_for(|all| {
+            awaited
+                .iter()
+                .all(|node| all.get(node).is_some_and(|one| one.version >= version))
+        });
+        if timeout(CHALLENGE_WAIT_MAX, all_have_it).await.is_err() {
+            tracing::warn!("not every node has confirmed the challenge of the CA; `revoada ingress` shows their state");
+        }
+        self.confirmations
+            .borrow()
+            .values()
+            .any(|one| one.version >= version && one.serves)
+    }
+}
+
+fn demand_of(committed: &CommittedIngress, secrets: &TlsSecrets) -> CertificateDemand {
+    CertificateDemand {
+        settings: committed.certificates.clone().unwrap_or_default(),
+        hosts: committed.hosts.clone(),
+        secrets: secrets.all(),
+    }
+}
+
+impl CertificatesNode {
+    /// Returns the committed state if this node leads a cluster whose ingress is enabled. Only then may it write a record: the
+    /// ingress needs the feature level that they need.
+    fn enabled(&self) -> Option<Arc<CommittedIngress>> {
+        self.parts
+            .demand
+            .committed()
+            .filter(|committed| committed.certificates.is_some())
+    }
+
+    pub(super) async fn issue_while_leading(&self) {
+        let mut pauses = RESTART_PAUSE;
+        loop {
+            let (Some(committed), began) = (self.enabled(), Instant::now()) else {
+                sleep(LOOK_INTERVAL).await;
+                continue;
+            };
+            let deposed = async {
+                while self.enabled().is_some() {
+                    sleep(LOOK_INTERVAL).await;
+                }
+            };
+            let failure = tokio::select! {
+                () = deposed => None,
+                Err(stopped) = Box::pin(self.issue(committed)) => Some(stopped),
+            };
+            *self.term.lock() = None;
+            if failure.is_none() || began.elapsed() > RESTART_WAIT_MAX {
+                pauses.reset();
+            }
+            if let Some(error) = failure.filter(|_| self.enabled().is_some()) {
+                tracing::warn!(%error, "the work on certificates was interrupted, and starts again");
+                pauses.wait().await;
+            }
+        }
+    }
+
+    async fn issue(&self, mut committed: Arc<CommittedIngress>) -> Result<Infallible, IssuerStopped> {
+        let cluster = Arc::new(TermCluster {
+            id: insecure_random_u64(),
+            confirmations: watch::Sender::default(),
+            keyspace: self.keyspace.clone(),
+            demand: self.parts.demand.clone(),
+            gossip: self.gossip.clone(),
+            clock_ms: self.clock_ms.clone(),
+        });
+        let claim = Txn::always(vec![TxnOp::put(WRITER, cluster.id.to_string())]);
+        self.keyspace.txn(claim).await.map_err(|error| stopped(&error))?;
+        let view = self
+            .keyspace
+            .view(Consistency::Linearizable)
+            .await
+            .map_err(|error| stopped(&error))?;
+        let entries = view
+            .range(&RangeQuery::of(KeyRange::Prefix(RECORDS.into())))
+            .map_err(|error| stopped(&error))?
+            .entries;
+        drop(view);
+        let mut secrets = TlsSecrets::read(&*self.resources).await?;
+        let records = entries.iter().filter_map(|entry| {
+            Some((
+                str::from_utf8(&entry.key[RECORDS.len()..]).ok()?,
+                &entry.version.value[..],
+            ))
+        });
+        let issuer = CertificateIssuer::open(cluster.clone(), records, demand_of(&committed, &secrets))?;
+        let term = Arc::new(IssuerTerm { issuer, cluster });
+        *self.term.lock() = Some(term.clone());
+        let mut running = std::pin::pin!(term.issuer.run());
+        loop {
+            let has_new_secrets = tokio::select! {
+                stopped = &mut running => return Err(stopped),
+                changed = secrets.changed() => changed.map(|()| true)?,
+                () = sleep(LOOK_INTERVAL) => false,
+            };
+            let Some(newest) = self.enabled() else { continue };
+            if has_new_secrets || newest != committed {
+                committed = newest;
+                term.issuer.set_demand(demand_of(&committed, &secrets));
+            }
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! The leader's copy of the TLS Secrets.
+
+use std::collections::BTreeMap;
+
+use futures::StreamExt as _;
+use revoada_certificates::{IssuerStopped, TlsSecret};
+use revoada_core::error::ErrorChain;
+use revoada_core::resource::ResourceRef;
+use revoada_store::{KindFilter, StoreBackend, StoreError, WatchEvent, WatchRequest, WatchStream};
+
+/// The TLS Secrets of all namespaces, and the watch that keeps them current.
+pub(super) struct TlsSecrets {
+    events: WatchStream,
+    secrets: BTreeMap<ResourceRef, TlsSecret>,
+}
+
+fn unreadable(error: &StoreError) -> IssuerStopped {
+    let reason = format!("cannot read the Secrets: {}", ErrorChain(error));
+    IssuerStopped { reason }
+}
+
+impl TlsSecrets {
+    /// Reads all that exist. With only some of them, hosts would lose their own certificates for a moment.
+    pub async fn read(resources: &dyn StoreBackend) -> Result<Self, IssuerStopped> {
+        let events = resources.watch(WatchRequest::of(KindFilter::of("", "Secret"))).await;
+        let mut all = Self {
+            events: events.map_err(|error| unreadable(&error))?,
+            secrets: BTreeMap::new(),
+        };
+        while all.follow_event().await?.is_some() {}
+        Ok(all)
+    }
+
+    /// Waits until one of them changes. Cancel-safe.
+    pub async fn changed(&mut self) -> Result<(), IssuerStopped> {
+        while self.follow_event().await? != Some(true) {}
+        Ok(())
+    }
+
+    /// Applies the next event, and returns true if it concerns a TLS Secret. Returns none for a bookmark.
+    async fn follow_event(&mut self) -> Result<Option<bool>, IssuerStopped> {
+        let event = self
+            .events
+            .next()
+            .await
+            .transpose()
+            .map_err(|error| unreadable(&error))?;
+        let (reference, secret) = match event {
+            Some(WatchEvent::Added(stored) | WatchEvent::Modified(stored)) => {
+                let (reference, content) = (stored.resource.reference, stored.resource.content);
+                let namespace = Some(reference.namespace.as_str()).filter(|namespace| !namespace.is_empty());
+                let secret = TlsSecret::parse(namespace.unwrap_or("default"), &reference.name, &content);
+                (reference, secret)
+            }
+            Some(WatchEvent::Deleted { last, .. }) => (last.resource.reference, None),
+            Some(WatchEvent::Bookmark { .. }) => return Ok(None),
+            Some(WatchEvent::Reset { .. }) | None => {
+                let reason = "the watch of the Secrets has ended".to_owned();
+                return Err(IssuerStopped { reason });
+            }
+        };
+        let is_tls = secret.is_some();
+        let before = match secret {
+            Some(secret) => self.secrets.insert(reference, secret),
+            None => self.secrets.remove(&reference),
+        };
+        Ok(Some(is_tls || before.is_some()))
+    }
+
+    pub fn all(&self) -> Vec<TlsSecret> {
+        self.secrets.values().cloned().collect()
+    }
+}
