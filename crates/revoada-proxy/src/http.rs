@@ -1,0 +1,7 @@
+//! HTTP towards clients: their connections, the checks of a request, and its way through a route.
+
+mod client;
+pub mod connection;
+mod head;
+mod request;
+mod tunnel;

@@ -1,0 +1,134 @@
+//! The responses that clients get: those of replicas, and the ingress's own.
+
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use hyper::body::{Body, Frame, SizeHint};
+use hyper::header::{self, HeaderValue};
+use hyper::{Response, StatusCode, Version};
+
+use crate::activity::RunningRequest;
+use crate::headers::remove_hop_by_hop;
+use crate::upstream::exchange::{ExchangeError, ReplicaBody};
+use crate::upstream::service::NoReplica;
+
+pub type Reply = Response<ReplyBody>;
+
+pub struct ReplyBody {
+    source: ReplySource,
+    running: Option<RunningRequest>,
+}
+
+enum ReplySource {
+    Text(Bytes),
+    Replica(ReplicaBody),
+}
+
+/// Returns a response of the ingress itself.
+pub fn text(status: StatusCode, text: impl Into<Bytes>) -> Reply {
+    let mut reply = Response::new(ReplyBody {
+        source: ReplySource::Text(text.into()),
+        running: None,
+    });
+    *reply.status_mut() = status;
+    let plain = HeaderValue::from_static("text/plain; charset=utf-8");
+    reply.headers_mut().insert(header::CONTENT_TYPE, plain);
+    reply
+}
+
+/// Refuses a malformed request. An HTTP/1 connection closes, because the start of its next request is in doubt.
+pub fn bad_request(reason: &'static str) -> Reply {
+    closing(text(StatusCode::BAD_REQUEST, format!("400 Bad Request: {reason}\n")))
+}
+
+/// Makes a response the last one of an HTTP/1 connection. hyper leaves the header out of HTTP/2.
+pub fn closing(mut reply: Reply) -> Reply {
+    reply
+        .headers_mut()
+        .insert(header::CONNECTION, HeaderValue::from_static("close"));
+    reply
+}
+
+/// Returns the response to a request that no replica has answered. It reveals nothing about the cluster.
+pub fn of_failure(error: ExchangeError) -> Reply {
+    match error {
+        ExchangeError::NoReplica(NoReplica::Missing) => text(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "503 Service Unavailable: the service has no ready replica\n",
+        ),
+        ExchangeError::NoReplica(NoReplica::Refused) => text(
+            StatusCode::BAD_GATEWAY,
+            "502 Bad Gateway: the service refuses connections\n",
+        ),
+        ExchangeError::NoReplica(NoReplica::Unreachable) => text(
+            StatusCode::GATEWAY_TIMEOUT,
+            "504 Gateway Timeout: the service cannot be reached\n",
+        ),
+        ExchangeError::NoResponse => text(
+            StatusCode::BAD_GATEWAY,
+            "502 Bad Gateway: the service sent no valid response\n",
+        ),
+        ExchangeError::StalledBody => closing(text(
+            StatusCode::REQUEST_TIMEOUT,
+            "408 Request Timeout: the body did not arrive in time\n",
+        )),
+        ExchangeError::BrokenBody => bad_request("the body is malformed or incomplete"),
+    }
+}
+
+/// Returns a replica's response as the client gets it.
+pub fn of_replica(mut response: Response<ReplicaBody>) -> Reply {
+    if response.status().is_informational() {
+        return of_failure(ExchangeError::NoResponse);
+    }
+    *response.version_mut() = Version::HTTP_11;
+    let headers = response.headers_mut();
+    if headers.contains_key(header::TRANSFER_ENCODING) {
+        headers.remove(header::CONTENT_LENGTH);
+    }
+    remove_hop_by_hop(headers);
+    response.map(|body| ReplyBody {
+        source: ReplySource::Replica(body),
+        running: None,
+    })
+}
+
+impl ReplyBody {
+    /// Keeps a request running until this body is dropped.
+    pub fn hold(&mut self, running: RunningRequest) {
+        self.running = Some(running);
+    }
+}
+
+impl Body for ReplyBody {
+    type Data = Bytes;
+    type Error = hyper::Error;
+
+    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
+        let polled = match &mut self.source {
+            ReplySource::Text(text) if text.is_empty() => Poll::Ready(None),
+            ReplySource::Text(text) => Poll::Ready(Some(Ok(Frame::data(std::mem::take(text))))),
+            ReplySource::Replica(body) => Pin::new(body).poll_frame(context),
+        };
+        // hyper asks for the next frame as soon as the client has made room for it.
+        if let Some(running) = &mut self.running {
+            running.set_blocked(polled.is_ready());
+        }
+        polled
+    }
+
+    fn is_end_stream(&self) -> bool {
+        match &self.source {
+            ReplySource::Text(text) => text.is_empty(),
+            ReplySource::Replica(body) => body.is_end_stream(),
+        }
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match &self.source {
+            ReplySource::Text(text) => SizeHint::with_exact(text.len() as u64),
+            ReplySource::Replica(body) => body.size_hint(),
+        }
+    }
+}

@@ -1,0 +1,165 @@
+//! A table in the form in which requests use it.
+
+use std::collections::HashMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use crate::counters::LiveCounters;
+use crate::ip_range::IpRange;
+use crate::middleware::Step;
+use crate::middleware::invalid::InvalidMiddleware;
+use crate::middleware::redirect::WebPorts;
+use crate::router::{Precedence, Router};
+use crate::table::{HttpRoute, ListenAddress, PlainHttp, ProxyTable, RouteAction};
+use crate::upstream::registry::RegistryUpdate;
+use crate::upstream::service::Service;
+
+/// It never changes. A new table replaces it as a whole.
+#[derive(Default)]
+pub struct Routing {
+    pub http: Router<Arc<Route>>,
+    pub https: Router<Arc<Route>>,
+    pub ports: HashMap<ListenAddress, PortRole>,
+    pub is_draining: bool,
+    pub trusted_proxies: Vec<IpRange>,
+    pub proxy_protocol_from: Vec<IpRange>,
+    /// The counters by the id of their routes.
+    pub counters: HashMap<String, Arc<LiveCounters>>,
+    /// The counters of requests without a route.
+    pub unrouted: Arc<LiveCounters>,
+    /// The routes that are unavailable because of a middleware.
+    pub problems: Vec<String>,
+}
+
+pub struct Route {
+    pub counters: Arc<LiveCounters>,
+    pub steps: Vec<Step>,
+    /// None if no request passes.
+    pub service: Option<Arc<Service>>,
+}
+
+/// What a port of the machine serves.
+#[derive(Clone)]
+pub enum PortRole {
+    Http,
+    Https,
+    Forward(ForwardedPort),
+}
+
+#[derive(Clone)]
+pub struct ForwardedPort {
+    pub counters: Arc<LiveCounters>,
+    pub service: Arc<Service>,
+}
+
+impl Routing {
+    /// Prepares a table. The counters continue those of `former`.
+    pub fn compile(table: &ProxyTable, former: &Self, upstreams: &mut RegistryUpdate<'_>) -> Self {
+        let mut routing = Self {
+            is_draining: table.draining,
+            trusted_proxies: table.trusted_proxies.clone(),
+            proxy_protocol_from: table.proxy_protocol_from.clone(),
+            unrouted: former.unrouted.clone(),
+            ..Self::default()
+        };
+        let port_of = |address: Option<SocketAddr>, usual| address.map_or(usual, |address| address.port());
+        let web_ports = WebPorts {
+            http: port_of(table.http, 80),
+            https: port_of(table.https, 443),
+        };
+        for route in &table.routes {
+            let counters = routing.counters_of(&route.id, former);
+            routing.add(route, counters, web_ports, upstreams);
+        }
+        for port in &table.ports {
+            let is_udp = matches!(port.listen, ListenAddress::Udp(_));
+            let forwarded = ForwardedPort {
+                counters: routing.counters_of(&port.id, former),
+                service: upstreams.service(format!("{:?}", (&port.id, port.listen)), &port.backend, is_udp),
+            };
+            routing.ports.insert(port.listen, PortRole::Forward(forwarded));
+        }
+        for (address, role) in [(table.http, PortRole::Http), (table.https, PortRole::Https)] {
+            routing
+                .ports
+                .extend(address.map(|address| (ListenAddress::Tcp(address), role)));
+        }
+        routing
+    }
+
+    fn counters_of(&mut self, id: &str, former: &Self) -> Arc<LiveCounters> {
+        let continued = || former.counters.get(id).cloned().unwrap_or_default();
+        self.counters.entry(id.to_owned()).or_insert_with(continued).clone()
+    }
+
+    fn add(
+        &mut self,
+        route: &HttpRoute,
+        counters: Arc<LiveCounters>,
+        ports: WebPorts,
+        upstreams: &mut RegistryUpdate<'_>,
+    ) {
+        let mut compiled = Route {
+            counters: counters.clone(),
+            steps: Vec::new(),
+            service: None,
+        };
+        if let Err(error) = compiled.forward(route, ports, upstreams) {
+            self.problems
+                .push(format!("the route {} answers 503: {error}", route.id));
+        }
+        let precedence = if compiled.service.is_some() {
+            Precedence::Service
+        } else {
+            Precedence::Refusal
+        };
+        let compiled = Arc::new(compiled);
+        let insert = |router: &mut Router<_>, precedence, target| {
+            let paths = router.host_mut(route.host.as_deref());
+            paths.insert(&route.path, route.priority, precedence, target);
+        };
+        match route.http {
+            PlainHttp::Serve => insert(&mut self.http, precedence, compiled.clone()),
+            PlainHttp::Redirect => {
+                let step = Step::RedirectScheme {
+                    https: true,
+                    port: ports.https,
+                    permanent: true,
+                };
+                let redirect = Route {
+                    counters,
+                    steps: vec![step],
+                    service: None,
+                };
+                insert(&mut self.http, Precedence::Redirect, Arc::new(redirect));
+            }
+            PlainHttp::Ignore => {}
+        }
+        if route.https {
+            insert(&mut self.https, precedence, compiled);
+        }
+    }
+}
+
+impl Route {
+    /// Gives it the middlewares and the service of `route`: all of them, or none.
+    fn forward(
+        &mut self,
+        route: &HttpRoute,
+        ports: WebPorts,
+        upstreams: &mut RegistryUpdate<'_>,
+    ) -> Result<(), InvalidMiddleware> {
+        let RouteAction::Forward { middlewares, backend } = &route.action else {
+            return Ok(());
+        };
+        let name = format!("{:?}", (&route.id, &route.host, &route.path, route.https));
+        let steps = middlewares.iter().map(|middleware| {
+            Step::compile(middleware, ports, |server| {
+                upstreams.service(format!("{name} auth"), server, false)
+            })
+        });
+        self.steps = steps.collect::<Result<_, _>>()?;
+        self.service = Some(upstreams.service(name, backend, false));
+        Ok(())
+    }
+}
