@@ -121,6 +121,11 @@ impl JobsService {
         }
     }
 
+    /// Returns this node's agent.
+    pub fn agent(&self) -> NodeAgent {
+        self.0.link.agent.clone()
+    }
+
     /// Returns the metrics of this node's tasks, in Prometheus' text format without an end marker.
     pub fn metrics(&self) -> String {
         self.0.link.agent.metrics()

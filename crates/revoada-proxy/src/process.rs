@@ -45,6 +45,8 @@ fn run(network_folder: &Path) -> io::Result<()> {
     files.current = files.maximum;
     // A lower limit only means fewer connections.
     let _ = process::setrlimit(Resource::Nofile, files);
+    // Huge pages would multiply its memory. A kernel that does not know the call has none.
+    let _ = thread::disable_transparent_huge_pages(true);
     give_up_privileges()?;
     // The other half of the processors is left to the services.
     let processors = std::thread::available_parallelism().map_or(1, usize::from);

@@ -54,7 +54,13 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 fn main() -> ExitCode {
     // A process of the agent forks and enters namespaces, so it must have no other thread.
     if std::env::args_os().nth(1).is_some_and(|command| command == "task") {
-        return revoada_agent::helper_main(&std::env::args_os().skip(2).collect::<Vec<_>>());
+        return match &std::env::args_os().skip(2).collect::<Vec<_>>()[..] {
+            [name, folder] if name == "ingress" => {
+                log(0, true);
+                revoada_proxy::process_main(folder.as_ref())
+            }
+            arguments => revoada_agent::helper_main(arguments),
+        };
     }
     if std::env::args_os()
         .nth(1)
