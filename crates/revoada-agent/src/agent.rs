@@ -17,7 +17,8 @@ use revoada_net::backoff::Backoff;
 use revoada_net::byte_stream::ByteStream;
 use revoada_net::task;
 use revoada_scheduler::{
-    Allocation, AllocationState, JobVersion, NodeAssignment, NodeFingerprint, VolumeReport, VolumeSizes, WorkId,
+    Allocation, AllocationState, JobVersion, NetworkChange, NetworkView, NodeAssignment, NodeFingerprint, VolumeReport,
+    VolumeSizes, WorkId,
 };
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -35,7 +36,7 @@ use crate::supervisor::halt;
 use crate::supervisor::protocol::LeaseDeadlines;
 use crate::task::AllocationContext;
 use crate::usage::{self, NodeUsage};
-use crate::{cleanup, driver_detection, fingerprint, folders, signals};
+use crate::{cleanup, driver_detection, fingerprint, folders, network_view, signals};
 
 /// The first and the longest pause before the agent tries again to kill the tasks of a stray.
 const HALT_RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
@@ -99,9 +100,10 @@ impl NodeAgent {
             folders::create_private(&own.folder)?;
             let ids = folders::allocation_ids(&own.folder).into_iter();
             let stored: Vec<_> = ids.map(|id| (id, StoredAllocation::read(&own.folder, id))).collect();
-            io::Result::Ok((stored, fingerprint::of_machine(&own)))
+            io::Result::Ok((stored, fingerprint::of_machine(&own), network_view::load(&own.folder)))
         });
-        let (stored, machine) = found.await?;
+        let (stored, machine, view) = found.await?;
+        let network = watch::Sender::new(Arc::new(view));
         let assignment = watch::Sender::default();
         let containers = ContainerDrivers::new(Arc::clone(&settings));
         let volumes = NodeVolumes::new(&settings, &containers, assignment.subscribe());
@@ -116,6 +118,7 @@ impl NodeAgent {
             hooks: HookList(own_hooks.into_iter().chain(hooks).collect()),
             settings,
             assignment,
+            network,
             fingerprint: watch::Sender::new(machine),
             states: watch::Sender::default(),
             runners: Mutex::default(),
@@ -133,6 +136,11 @@ impl NodeAgent {
             runtime: tokio::runtime::Handle::current(),
         });
         let agent = Self { shared, private };
+        let (shared, view) = (Arc::clone(&agent.shared), Arc::clone(&agent.shared.network.borrow()));
+        agent.spawn(Box::pin(async move {
+            let (folder, views) = (&shared.settings.folder, shared.network.subscribe());
+            network_view::keep(folder, view, views, &shared.detached).await;
+        }));
         let (detected, first) = tokio::sync::oneshot::channel();
         agent.spawn(Box::pin(driver_detection::run(Arc::clone(&agent.shared), detected)));
         let shared = Arc::clone(&agent.shared);
@@ -186,6 +194,18 @@ impl NodeAgent {
     /// Returns the time on the clock of leases.
     pub fn boot_time() -> BootTime {
         revoada_supervise::guard::boot_time()
+    }
+
+    /// Applies a change to the node's view of the network. Call it before [`Self::assign`] with the same state's work.
+    pub fn change_network(&self, change: NetworkChange) {
+        self.shared
+            .network
+            .send_modify(|view| Arc::make_mut(view).apply(change));
+    }
+
+    /// Returns the node's view of the network between containers. After a restart, it is the last one that the node had.
+    pub fn network_view(&self) -> watch::Receiver<Arc<NetworkView>> {
+        self.shared.network.subscribe()
     }
 
     /// Replaces the node's work.

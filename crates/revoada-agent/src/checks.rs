@@ -369,13 +369,16 @@ pub(crate) async fn keep(
 pub(crate) async fn run_hook(task: &RunningTask, hook: ServiceCheck) -> Result<(), String> {
     let of = &task.task.of;
     let published = of.allocation.ports.iter().find(|port| port.label == hook.port_label);
-    let (host, port) = services::address_of(of, published.map_or("", |port| &port.label));
+    let inside = services::inner_address_of(of, &hook.port_label);
+    let on_node = || services::address_of(of, published.map_or("", |port| &port.label));
+    let (host, port) = inside.clone().unwrap_or_else(on_node);
     let probe = CheckProbe {
         check: hook,
         host,
         port,
         task: Some(task.clone()),
         published: published.cloned(),
+        inside: inside.map(|_| Arc::clone(of)),
         running: vec![task.clone()],
     };
     match probe.run().await {

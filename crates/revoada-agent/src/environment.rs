@@ -145,9 +145,11 @@ pub(crate) fn task_context(
     of: &Arc<AllocationContext>,
     spec: &TaskSpec,
     has_own_root: bool,
-    node_values: StringMap,
+    mut node_values: StringMap,
     template_env: &StringMap,
 ) -> Result<TaskContext, String> {
+    let address = of.allocation.address.map_or(of.settings.address.get(), IpAddr::V4);
+    node_values.insert(revoada_scheduler::ADDRESS_VALUE.to_owned(), address.to_string());
     let task = TaskContext {
         of: Arc::clone(of),
         spec: spec.clone(),

@@ -11,6 +11,7 @@ use revoada_scheduler::{DriverHealth, NodeFingerprint, StringMap};
 use tokio::sync::watch;
 
 use crate::clock::since_epoch;
+use crate::machine_routes::MachineRoutes;
 use crate::settings::AgentSettings;
 
 /// The interval at which the agent looks at its node's address.
@@ -125,6 +126,7 @@ pub(crate) fn of_machine(settings: &AgentSettings) -> NodeFingerprint {
     };
     add_driver(&mut fingerprint, "raw_exec");
     set_address(&mut fingerprint, settings);
+    MachineRoutes::default().update(&mut fingerprint);
     fingerprint
 }
 
@@ -140,11 +142,12 @@ fn set_address(fingerprint: &mut NodeFingerprint, settings: &AgentSettings) -> b
     true
 }
 
-/// Keeps the address in a description current. Runs until it is dropped.
+/// Keeps the address and the routes in a description current. Runs until it is dropped.
 pub(crate) async fn follow_address(settings: &AgentSettings, fingerprint: &watch::Sender<NodeFingerprint>) {
+    let mut routes = MachineRoutes::default();
     loop {
         tokio::time::sleep(ADDRESS_INTERVAL).await;
-        fingerprint.send_if_modified(|fingerprint| set_address(fingerprint, settings));
+        fingerprint.send_if_modified(|fingerprint| set_address(fingerprint, settings) | routes.update(fingerprint));
     }
 }
 

@@ -27,6 +27,8 @@ mod fixtures;
 mod folders;
 mod helpers;
 mod hooks;
+mod machine_routes;
+mod network_view;
 mod one_off;
 mod outbound;
 mod own_address;

@@ -66,11 +66,21 @@ pub(crate) async fn send(
     trust: Option<ServerTrust>,
     request: Request<Body>,
 ) -> io::Result<OutboundResponse> {
-    let failed = |error: hyper::Error| io::Error::other(ErrorChain(&error).to_string());
     let socket = connect(host, port, allows_loopback).await?;
-    let stream: Box<dyn ByteStream> = match trust {
-        Some(trust) => secure(Box::new(socket), host, trust, b"http/1.1").await?,
-        None => Box::new(socket),
+    send_over(Box::new(socket), host, trust, request).await
+}
+
+/// As [`send`], on a connection to `host` that exists.
+pub(crate) async fn send_over(
+    socket: Box<dyn ByteStream>,
+    host: &str,
+    trust: Option<ServerTrust>,
+    request: Request<Body>,
+) -> io::Result<OutboundResponse> {
+    let failed = |error: hyper::Error| io::Error::other(ErrorChain(&error).to_string());
+    let stream = match trust {
+        Some(trust) => secure(socket, host, trust, b"http/1.1").await?,
+        None => socket,
     };
     let end = CancellationToken::new();
     let guard = end.clone().drop_guard();

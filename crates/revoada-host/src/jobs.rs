@@ -156,6 +156,11 @@ impl Subsystem for NodeJobs {
         Router::new().nest_service(NOMAD_PATH, answer)
     }
 
+    fn health(&self, _now_ms: u64) -> Option<revoada_store::HealthCheck> {
+        let conflict = self.service.range_conflict()?;
+        Some(revoada_store::HealthCheck::warning("container-range", &conflict))
+    }
+
     async fn run(&self, shutdown: CancellationToken) {
         let listeners = self.listeners.lock().take();
         let listen = async {

@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use revoada_scheduler::{
-    Allocation, JobVariable, JobVersion, NamespaceService, NamespacedName, NodeAssignment, PeerAllocation,
-    VolumeRecord, WorkId,
+    Allocation, JobVariable, JobVersion, NamespaceService, NamespacedName, NetworkChange, NodeAssignment,
+    PeerAllocation, VolumeRecord, WorkId,
 };
 use serde::{Deserialize, Serialize};
 
@@ -34,10 +34,32 @@ struct AssignmentChange {
     volumes: Option<Vec<Arc<VolumeRecord>>>,
 }
 
+/// An item with a change of the network instead, which nodes receive from feature level 7.
+#[derive(Serialize, Deserialize)]
+struct NetworkItem {
+    network: NetworkChange,
+}
+
+/// The start of the JSON of a [`NetworkItem`].
+const NETWORK_ITEM_START: &[u8] = br#"{"network":"#;
+
+fn item_of(message: &impl Serialize) -> Bytes {
+    let json = encode(message);
+    let length = u32::try_from(json.len()).unwrap_or(u32::MAX);
+    [&length.to_le_bytes()[..], &json].concat().into()
+}
+
+/// Returns the item with a change of the node's view of the network.
+pub fn network_item(network: NetworkChange) -> Bytes {
+    item_of(&NetworkItem { network })
+}
+
 /// The assignment that one end of the stream has.
 #[derive(Debug, Default)]
 pub struct StreamedAssignment {
     has_begun: bool,
+    /// The changes of the network that were read and not taken yet.
+    pub network_changes: Vec<NetworkChange>,
     allocations: BTreeMap<WorkId, Arc<Allocation>>,
     jobs: BTreeMap<VersionKey, Arc<JobVersion>>,
     variables: Vec<Arc<JobVariable>>,
@@ -92,9 +114,7 @@ impl StreamedAssignment {
         if std::mem::replace(&mut self.has_begun, true) && change == AssignmentChange::default() {
             return None;
         }
-        let json = encode(&change);
-        let length = u32::try_from(json.len()).unwrap_or(u32::MAX);
-        Some([&length.to_le_bytes()[..], &json].concat().into())
+        Some(item_of(&change))
     }
 
     /// Takes all complete items out of `received`, and returns the assignment after them; none without any.
@@ -110,9 +130,14 @@ impl StreamedAssignment {
                 )));
             }
             let Some(json) = received.get(4..4 + length) else { break };
-            self.apply(serde_json::from_slice(json)?);
+            if json.starts_with(NETWORK_ITEM_START) {
+                let NetworkItem { network } = serde_json::from_slice(json)?;
+                self.network_changes.push(network);
+            } else {
+                self.apply(serde_json::from_slice(json)?);
+                has_changed = true;
+            }
             received.advance(4 + length);
-            has_changed = true;
         }
         Ok(has_changed.then(|| NodeAssignment {
             allocations: self.allocations.values().cloned().collect(),
@@ -176,6 +201,17 @@ mod tests {
             assert_eq!(results, std::slice::from_ref(&next));
             assert_eq!(sender.write(next), None);
         }
+    }
+
+    #[test]
+    fn a_change_of_the_network_is_no_new_assignment() {
+        let change = NetworkChange {
+            removed_endpoints: vec![WorkId(1)],
+            ..NetworkChange::default()
+        };
+        let (mut receiver, item) = (StreamedAssignment::default(), network_item(change.clone()));
+        assert_eq!(receiver.read(&mut item[..].into()).unwrap(), None);
+        assert_eq!(receiver.network_changes, [change]);
     }
 
     #[test]

@@ -157,7 +157,11 @@ impl AgentLink {
         let mut chunks = response.into_body().into_data_stream();
         while let Some(chunk) = chunks.next().await {
             received.extend_from_slice(&chunk.map_err(io::Error::other)?);
-            if let Some(assignment) = stream.read(&mut received)? {
+            let assignment = stream.read(&mut received)?;
+            for change in stream.network_changes.drain(..) {
+                self.agent.change_network(change);
+            }
+            if let Some(assignment) = assignment {
                 let mut allocations = assignment.allocations.iter();
                 let has_exclusive = allocations
                     .any(|one| one.exclusive && one.desired == DesiredStatus::Run && !one.state.status.is_terminal());

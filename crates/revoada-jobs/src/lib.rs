@@ -16,6 +16,7 @@ mod images;
 mod leader;
 mod limits;
 mod message;
+mod pod_services;
 mod resources;
 mod roster;
 mod service;

@@ -27,6 +27,8 @@ pub mod path {
     pub const LEADER: &str = "/leader";
     /// A [`ResourceJob`](super::ResourceJob), to the leader.
     pub const RESOURCE: &str = "/resource";
+    /// A [`ServicesRequest`](super::ServicesRequest), to the leader.
+    pub const SERVICES: &str = "/services";
     /// Asks the leader for the node of the allocation in the body, to which the sender may connect directly.
     pub const LOCATE: &str = "/locate";
     /// Asks the leader for the images of the work of the node in the body.
@@ -48,6 +50,14 @@ pub struct ResourceJob {
     pub author: String,
     /// The author has host access. It is determined only for a job with host options or with secrets.
     pub has_host_access: bool,
+}
+
+/// The Services that a user applies. The sender has checked the user's permissions.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ServicesRequest {
+    pub services: Vec<revoada_scheduler::PodService>,
+    /// The leader only checks them.
+    pub is_trial: bool,
 }
 
 /// The status with which a node that does not lead answers. The body is the leader's key, or `null`.

@@ -24,6 +24,7 @@ use revoada_store::{
 
 use crate::leader::LeaderSettings;
 use crate::message::{ResourceJob, encode, path, post, read_body, read_json};
+use crate::pod_services::AppliedServices;
 use crate::service::JobsService;
 
 impl JobsService {
@@ -147,8 +148,13 @@ impl RunningBackend {
         {
             jobs.push((position, self.job_of(resource, &request.resources).await?));
         }
+        let services = self.services_of(&request.resources).await?;
         let dry_run = request.dry_run;
         let mut results = self.inner.apply(request).await?;
+        // Before the jobs, so that their first containers find the names.
+        if !dry_run {
+            services.submit(&self.service, &mut results).await?;
+        }
         for (position, mut job) in jobs.into_iter().filter(|_| !dry_run) {
             job.resource.revision = results[position].revision;
             let body = encode(&job);
@@ -171,6 +177,32 @@ impl RunningBackend {
             }
         }
         Ok(results)
+    }
+
+    fn is_service(&self, resource: &Resource) -> bool {
+        revoada_jobspec::is_service(&resource.content) && self.support() == PodSupport::Full
+    }
+
+    /// Translates and checks the Services among resources.
+    async fn services_of(&self, resources: &[Resource]) -> Result<AppliedServices, StoreError> {
+        let mut services = AppliedServices::default();
+        for (position, resource) in resources.iter().enumerate().filter(|(_, one)| self.is_service(one)) {
+            let (namespace, options) = services.add(position, resource)?;
+            if !options.is_empty() && !self.host_access.is_granted(&self.settings.access, &namespace).await? {
+                return Err(self.without_host_access(&resource.reference, &options, &namespace));
+            }
+        }
+        services.check(&self.service).await?;
+        Ok(services)
+    }
+
+    fn without_host_access(&self, reference: &ResourceRef, options: &[String], namespace: &str) -> StoreError {
+        StoreError::denied(format_args!(
+            "{reference} accesses the host ({}), and {:?} may not create {HOST_ACCESS}.{GROUP} in the namespace \
+             {namespace:?}",
+            options.join(", "),
+            self.author,
+        ))
     }
 
     async fn job_of(&self, resource: &Resource, beside: &[Resource]) -> Result<ResourceJob, StoreError> {
@@ -197,13 +229,7 @@ impl RunningBackend {
                 .is_granted(&self.settings.access, &job.namespace)
                 .await?;
         if !options.is_empty() && !has_host_access {
-            return Err(StoreError::denied(format_args!(
-                "{reference} accesses the host ({}), and {:?} may not create {HOST_ACCESS}.{GROUP} in the namespace \
-                 {:?}",
-                options.join(", "),
-                self.author,
-                job.namespace
-            )));
+            return Err(self.without_host_access(reference, &options, &job.namespace));
         }
         Ok(ResourceJob {
             job,
@@ -214,6 +240,7 @@ impl RunningBackend {
                 namespace: reference.namespace.clone(),
                 name: reference.name.clone(),
                 revision: 0,
+                pod: None,
             },
             author: self.author.to_string(),
             has_host_access,
@@ -255,7 +282,11 @@ impl StoreBackend for RunningBackend {
     }
 
     async fn apply(&self, request: ApplyRequest) -> Result<Vec<ApplyResult>, StoreError> {
-        match request.resources.iter().any(|resource| self.is_work(resource)) {
+        match request
+            .resources
+            .iter()
+            .any(|resource| self.is_work(resource) || self.is_service(resource))
+        {
             true => Box::pin(self.apply_work(request)).await,
             false => self.inner.apply(request).await,
         }

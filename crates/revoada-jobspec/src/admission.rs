@@ -3,6 +3,7 @@
 //! Validation reads the job with its defaults, which is exactly what the nodes will read. Rejected: validating what was
 //! submitted, in which one field has many spellings.
 
+mod connectivity;
 mod decode;
 mod defaults;
 mod drivers;
@@ -21,6 +22,7 @@ use revoada_scheduler::JobDocument;
 use revoada_scheduler::limits::JOB_BYTES_MAX;
 use serde_json::Value;
 
+pub(crate) use host::UNPRIVILEGED_PORT_MIN;
 pub use host::host_options;
 
 /// The most problems, and the most warnings, that are reported of one job.

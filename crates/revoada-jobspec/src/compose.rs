@@ -20,6 +20,7 @@ mod load;
 mod merge;
 mod modes;
 mod mounts;
+mod networks;
 mod paths;
 mod ports;
 mod project;

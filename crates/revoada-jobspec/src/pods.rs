@@ -11,6 +11,7 @@ mod environment;
 mod placement;
 mod probes;
 mod reader;
+mod service;
 #[cfg(test)]
 mod tests;
 mod volumes;
@@ -27,6 +28,7 @@ use serde_json::{Value, json};
 use crate::InvalidJob;
 use crate::admission::{is_zero, items, text};
 use reader::{PodReader, PodTemplate, seconds_ns};
+pub use service::{TranslatedService, host_options_of_service, is_service, pod_identity, service_of_resource};
 
 /// The annotation with which a Pod asks never to run twice.
 const FENCE_ANNOTATION: &str = "revoada.dev/fence";
@@ -37,11 +39,11 @@ const POD_FIELDS: &str = "containers:list initContainers:list volumes:list resta
     terminationGracePeriodSeconds:number hostNetwork:flag hostPID:flag hostIPC:flag hostname:text hostAliases:list \
     dnsConfig:map securityContext:map affinity:map ~dnsPolicy ~serviceAccount ~serviceAccountName ~enableServiceLinks \
     ~automountServiceAccountToken ~imagePullSecrets ~tolerations ~schedulerName ~priority ~priorityClassName \
-    ~preemptionPolicy ~topologySpreadConstraints ~subdomain ~setHostnameAsFQDN ~os !shareProcessNamespace";
+    ~preemptionPolicy ~topologySpreadConstraints subdomain:text ~setHostnameAsFQDN ~os !shareProcessNamespace";
 const DEPLOYMENT_FIELDS: &str = "replicas:number selector:map template:map strategy:map minReadySeconds:number \
     progressDeadlineSeconds:number ~revisionHistoryLimit !paused";
 const STATEFUL_SET_FIELDS: &str = "replicas:number selector:map template:map updateStrategy:map minReadySeconds:number \
-    volumeClaimTemplates:list ~serviceName ~podManagementPolicy ~revisionHistoryLimit ~persistentVolumeClaimRetentionPolicy";
+    volumeClaimTemplates:list serviceName:text ~podManagementPolicy ~revisionHistoryLimit ~persistentVolumeClaimRetentionPolicy";
 
 /// A ConfigMap or a Secret in the namespace of the resource that refers to it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -190,6 +192,9 @@ impl PodReader<'_> {
         match self.is_batch() {
             true => self.add_batch(&mut job, &mut group),
             false => self.add_rollout(&mut group),
+        }
+        if self.support == PodSupport::Full {
+            group["Connectivity"] = json!({"Pod": pod_identity(resource)});
         }
         job["TaskGroups"] = json!([group]);
         job

@@ -181,6 +181,7 @@ const GROUP: BlockSchema = &[
     field("Update", "update", Block(UPDATE), ""),
     field("Migrate", "migrate", Block(MIGRATE), ""),
     field("Networks", "network", Blocks(NETWORK), ""),
+    field("Connectivity", "", Block(CONNECTIVITY), ABSENT),
     field("Meta", "meta", TextMap, ""),
     field("Services", "service", Blocks(SERVICE), ""),
     field("ShutdownDelay", "shutdown_delay", Span, "null"),
@@ -234,6 +235,24 @@ const NETWORK: BlockSchema = &[
     field("DNS", "dns", Block(DNS), ""),
     field("ReservedPorts", "reserved_ports", Blocks(PORT), ""),
     field("DynamicPorts", "port", Blocks(PORT), ""),
+];
+
+const CONNECTIVITY: BlockSchema = &[
+    field("Networks", "", Blocks(ATTACHMENT), ""),
+    field("Headless", "", Flag, ""),
+    field("Pod", "", Block(POD), ""),
+];
+
+const ATTACHMENT: BlockSchema = &[
+    field("Name", "", Text, ""),
+    field("Aliases", "", Texts, ""),
+    field("Internal", "", Flag, ""),
+];
+
+const POD: BlockSchema = &[
+    field("Labels", "", TextMap, ""),
+    field("Ports", "", TextMap, ""),
+    field("Subdomain", "", Text, ""),
 ];
 
 const DNS: BlockSchema = &[

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use revoada_core::error::ErrorKind;
 use revoada_jobspec::host_options;
 use revoada_scheduler::{
-    Allocation, DesiredStatus, JobDeployment, JobSpec, JobType, JobVersion, NamespacedName, TransferCommand, VolumeKey,
+    Allocation, DesiredStatus, JobDeployment, JobSpec, JobVersion, NamespacedName, TransferCommand, VolumeKey,
     VolumeRecord, WorkCommand, WorkId, WorkState,
 };
 use tokio::sync::{RwLockReadGuard, RwLockWriteGuard};
@@ -127,7 +127,7 @@ fn started_by(state: &WorkState, command: &WorkCommand) -> Vec<StartedJob> {
         }
         // Any evaluation that a user asks for retries the failed allocations of a system job.
         WorkCommand::Evaluate { job, force_reschedule } => newest_if(job, &|job| {
-            *force_reschedule || matches!(job.kind, JobType::System | JobType::Sysbatch)
+            *force_reschedule || job.task_groups.iter().any(|group| job.is_per_node(&group.name))
         }),
         WorkCommand::Scale { job, group, count, .. } => newest_if(job, &|job| {
             count.is_some_and(|count| scaling_starts(state, job, group, count))
@@ -165,6 +165,7 @@ fn started_by(state: &WorkState, command: &WorkCommand) -> Vec<StartedJob> {
         // These start nothing, or only finish what a permitted request has begun.
         WorkCommand::Deregister { .. }
         | WorkCommand::Pause { pause: true, .. }
+        | WorkCommand::Network(_)
         | WorkCommand::PutNamespace(_)
         | WorkCommand::DeleteNamespace(_)
         | WorkCommand::Volume(_)

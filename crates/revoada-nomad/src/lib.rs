@@ -25,6 +25,7 @@ mod jobs;
 mod limits;
 mod listing;
 mod namespaces;
+mod network;
 mod nodes;
 mod one_off;
 mod permission;

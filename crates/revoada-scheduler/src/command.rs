@@ -204,6 +204,8 @@ pub enum WorkCommand {
     PutNamespace(JobNamespace),
     /// Deletes a namespace without live jobs and variables.
     DeleteNamespace(String),
+    /// Changes the records of the network between containers.
+    Network(super::NetworkCommand),
     /// Changes the records of volumes.
     Volume(VolumeCommand),
     /// Begins, advances or ends the move or import of a volume.

@@ -76,3 +76,17 @@ pub const TRANSFERS_KEPT: usize = 64;
 pub const TRANSFER_FAILURE_BYTES_MAX: usize = 2_048;
 /// The longest name of a volume that an import creates.
 pub const IMPORTED_NAME_BYTES_MAX: usize = 255;
+/// The time after its release before which an address goes to no other user.
+pub const ADDRESS_PAUSE: Duration = Duration::from_secs(10);
+/// The same for the address of a lost allocation, whose machine may still run it.
+pub const LOST_ADDRESS_PAUSE: Duration = Duration::from_secs(600);
+/// The further time for which a released address is reused only if the range has no other.
+pub const RELEASED_ADDRESS_KEPT: Duration = Duration::from_secs(3_600);
+/// The ports from which those of Services on the nodes are chosen, as in Kubernetes.
+pub const NODE_PORTS: std::ops::RangeInclusive<u16> = 30_000..=32_767;
+/// The most networks of a group.
+pub const GROUP_NETWORKS_MAX: usize = 64;
+/// The most aliases of a group in one network.
+pub const NETWORK_ALIASES_MAX: usize = 256;
+/// The most ports of a Service.
+pub const SERVICE_PORTS_MAX: usize = 256;

@@ -30,6 +30,12 @@ impl JobSpec {
         if ports.any(|port| port.protocol.is_some() || port.host_ip.is_some()) {
             return Some("a port with a protocol or an address");
         }
+        if self.task_groups.iter().any(|group| group.connectivity.is_some()) {
+            return Some("networks or Pod labels");
+        }
+        if self.task_groups.iter().any(|group| self.kind_of(group) != self.kind) {
+            return Some("global services beside replicated ones");
+        }
         let is_grpc = |check: &ServiceCheck| check.kind == "grpc";
         let has_grpc = |services: &[ServiceSpec]| services.iter().any(|service| service.checks.iter().any(is_grpc));
         let has_terms = |constraints: &[NodeConstraint]| constraints.iter().any(|one| one.operand == MATCHES_OPERATOR);

@@ -78,6 +78,9 @@ pub struct JobResource {
     pub name: String,
     /// The revision of it that the job's newest version runs.
     pub revision: u64,
+    /// The properties of its Pods, if the job's versions lack them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pod: Option<crate::PodIdentity>,
 }
 
 /// Numbers of a group's allocations.
@@ -391,6 +394,9 @@ pub struct Allocation {
     pub disk_mb: u64,
     /// Its ports.
     pub ports: Vec<AllocatedPort>,
+    /// Its address in the network between containers. It gets one when it is placed, or never.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub address: Option<core::net::Ipv4Addr>,
     /// The state that the scheduler has chosen.
     pub desired: DesiredStatus,
     /// The reason of a stop.

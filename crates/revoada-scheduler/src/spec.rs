@@ -152,12 +152,29 @@ impl JobSpec {
         self.task_groups.iter().find(|group| group.name == name)
     }
 
+    /// Returns the kind of job as which a group is scheduled. It is the job's, unless the group has [`META_GLOBAL`].
+    pub fn kind_of(&self, group: &TaskGroup) -> JobType {
+        match self.kind {
+            JobType::Service if group.meta.get(META_GLOBAL).is_some_and(|value| value == "true") => JobType::System,
+            kind => kind,
+        }
+    }
+
+    /// Returns true if the group with this name runs once on every node that fits.
+    pub fn is_per_node(&self, group: &str) -> bool {
+        let kind = self.group(group).map_or(self.kind, |group| self.kind_of(group));
+        matches!(kind, JobType::System | JobType::Sysbatch)
+    }
+
     /// Returns true if a group must never run twice: it, one of its tasks or the job has `meta { exclusive = "true" }`.
     pub fn is_exclusive(&self, group: &TaskGroup) -> bool {
         let asks = |meta: &StringMap| meta.get("exclusive").is_some_and(|value| value == "true");
         asks(&self.meta) || asks(&group.meta) || group.tasks.iter().any(|task| asks(&task.meta))
     }
 }
+
+/// The key in the metadata of a service job's group with which it runs like that of a system job; the value is `true`.
+pub const META_GLOBAL: &str = "revoada.global";
 
 /// The key in a job's metadata with which its groups find each other by name; the value is `true`.
 pub const META_GROUP_NAMES: &str = "revoada.group-names";
@@ -270,6 +287,8 @@ pub struct TaskGroup {
     pub migrate: Option<MigrateStrategy>,
     /// At most one.
     pub networks: Vec<GroupNetwork>,
+    /// Its networks and names among other containers; none for the defaults.
+    pub connectivity: Option<crate::GroupConnectivity>,
     /// Its services.
     pub services: Vec<ServiceSpec>,
     /// Its volumes, by the name that its tasks use.

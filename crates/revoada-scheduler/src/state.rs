@@ -10,6 +10,7 @@ use imbl::{OrdMap, OrdSet};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::network::{AddressLease, NetworkSettings, PodService};
 use super::scheduler::SchedulerMemory;
 use super::{
     Allocation, DataClaim, DataClaimKey, JobDeployment, JobEvaluation, JobNamespace, JobRecord, JobVariable,
@@ -26,11 +27,14 @@ pub enum WorkTable {
     Deployments = b'd',
     Evaluations = b'e',
     Jobs = b'j',
+    PodServices = b'k',
+    Leases = b'l',
     Nodes = b'n',
     Volumes = b'o',
     Namespaces = b's',
     Transfers = b't',
     Versions = b'v',
+    Network = b'w',
     Variables = b'x',
 }
 
@@ -134,6 +138,9 @@ pub struct WorkState {
     claims: RecordTable<DataClaim>,
     variables: RecordTable<JobVariable>,
     namespaces: RecordTable<JobNamespace>,
+    network: RecordTable<NetworkSettings>,
+    leases: RecordTable<AddressLease>,
+    pod_services: RecordTable<PodService>,
     volumes: RecordTable<VolumeRecord>,
     transfers: RecordTable<VolumeTransfer>,
     volumes_by_node: OrdMap<WorkId, OrdSet<VolumeKey>>,
@@ -151,7 +158,7 @@ impl std::fmt::Debug for WorkState {
     }
 }
 
-fn link<K: Ord + Clone, I: Ord + Clone>(index: &mut OrdMap<K, OrdSet<I>>, key: &K, id: I, is_present: bool) {
+pub(crate) fn link<K: Ord + Clone, I: Ord + Clone>(index: &mut OrdMap<K, OrdSet<I>>, key: &K, id: I, is_present: bool) {
     if is_present {
         index.entry(key.clone()).or_default().insert(id);
     } else if let Some(ids) = index.get_mut(key) {
@@ -216,6 +223,9 @@ records! {
     JobDeployment: Deployments deployments, WorkId = |deployment| deployment.id, deployments_by_job by job;
     Allocation: Allocations allocations, WorkId = |one| one.id, allocations_by_job by job, allocations_by_node by node;
     WorkNode: Nodes nodes, WorkId = |node| node.id;
+    NetworkSettings: Network network, () = |_settings| ();
+    AddressLease: Leases leases, core::net::Ipv4Addr = |lease| lease.address;
+    PodService: PodServices pod_services, NamespacedName = |service| service.key.clone();
     DataClaim: Claims claims, DataClaimKey = |claim| claim.key.clone();
     VolumeRecord: Volumes volumes, VolumeKey = |volume| volume.key.clone(), volumes_by_node by key.node;
     VolumeTransfer: Transfers transfers, WorkId = |transfer| transfer.id;

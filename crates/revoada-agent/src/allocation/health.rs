@@ -39,7 +39,7 @@ impl HealthRule {
         let (allocation, group) = (&board.context.allocation, &board.context.group);
         let judged = board.progress.health.as_ref().map(|health| health.deployment);
         let (job, is_replacement) = (&board.context.version.job, allocation.previous.is_some());
-        let is_global = job.is_from_compose() && job.kind == JobType::System;
+        let is_global = job.is_from_compose() && job.kind_of(group) == JobType::System;
         let fails_early = is_global || (job.is_from_compose() && allocation.deployment.is_some());
         let (kind, min_healthy_time, healthy_deadline) = if is_global {
             (judged.is_none() && is_replacement).then_some(("checks", MONITOR_NS, START_LIMIT_NS))?

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use revoada_scheduler::{AllocationState, NodeAssignment, NodeFingerprint, WorkId};
+use revoada_scheduler::{AllocationState, NetworkView, NodeAssignment, NodeFingerprint, WorkId};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -23,6 +23,8 @@ pub(crate) struct AgentShared {
     pub settings: Arc<AgentSettings>,
     /// Its newest assignment; an empty one before the first.
     pub assignment: watch::Sender<Arc<NodeAssignment>>,
+    /// Its view of the network between containers. It has each allocation before the assignment does.
+    pub network: watch::Sender<Arc<NetworkView>>,
     /// The description of its machine.
     pub fingerprint: watch::Sender<NodeFingerprint>,
     /// The states of its allocations.

@@ -1,6 +1,7 @@
 //! One run of a check.
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -18,6 +19,7 @@ use super::{CheckStatus, grpc, run_script};
 use crate::driver::{ForwardedPort, RunningTask};
 use crate::hooks::network;
 use crate::outbound::{self, OutboundResponse};
+use crate::task::AllocationContext;
 
 /// The time limit of a check that has none.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -35,6 +37,8 @@ pub(super) struct CheckProbe {
     pub task: Option<RunningTask>,
     /// The allocation's port at that host and port, if it is one.
     pub published: Option<AllocatedPort>,
+    /// The allocation in whose shared network the port is, if it is not one of the node.
+    pub inside: Option<Arc<AllocationContext>>,
     /// The tasks that run, to one of which the engine may forward that port.
     pub running: Vec<RunningTask>,
 }
@@ -104,6 +108,9 @@ impl CheckProbe {
 
     /// Connects to the checked program. The engine's proxy at a published port accepts a connection even if there is none.
     async fn connect(&self) -> io::Result<Box<dyn ByteStream>> {
+        if let Some(of) = &self.inside {
+            return network::connect(of, self.port).await;
+        }
         if let Some(published) = &self.published {
             for task in &self.running {
                 match task.driver.forwarded_port(task, published).await {
@@ -193,12 +200,12 @@ impl CheckProbe {
     }
 
     async fn http(&self) -> io::Result<ProbeOutcome> {
-        self.require_tcp()?;
+        let (request, socket) = (self.request()?, self.connect().await?);
         let trust = (self.check.protocol == "https").then(|| self.trust());
         let OutboundResponse {
             mut response,
             connection: _connection,
-        } = outbound::send(&self.host, self.port, ALLOWS_LOOPBACK, trust, self.request()?).await?;
+        } = outbound::send_over(socket, &self.host, trust, request).await?;
         let code = response.status().as_u16();
         if code < 400 {
             return Ok(ProbeOutcome::new(CheckStatus::Success, "nomad: http ok".into(), code));

@@ -62,7 +62,7 @@ fn resolve(
     owner: &str,
     running: &[RunningTask],
 ) -> OfferedService {
-    let allocation = &task.of.allocation;
+    let (of, allocation) = (&task.of, &task.of.allocation);
     let tags = if allocation.canary && !spec.canary_tags.is_empty() {
         &spec.canary_tags
     } else {
@@ -84,9 +84,10 @@ fn resolve(
     let name = task.interpolate(&spec.name);
     let offer = |(number, check): (usize, &ServiceCheck)| {
         let check = interpolated(check, task, &port_label);
-        let (host, port) = locate(&check.port_label);
+        let inside = inner_address_of(&task.of, &check.port_label).filter(|_| spec.address.is_empty());
+        let (host, port) = inside.clone().unwrap_or_else(|| locate(&check.port_label));
         let published = port_of(&task.of, &check.port_label)
-            .filter(|_| spec.address.is_empty())
+            .filter(|_| spec.address.is_empty() && inside.is_none())
             .cloned();
         let subject = [&check.task_name, &spec.task_name, owner]
             .into_iter()
@@ -121,6 +122,7 @@ fn resolve(
                 port,
                 task,
                 published,
+                inside: inside.map(|_| Arc::clone(of)),
                 running: running.to_vec(),
             },
         }
@@ -173,6 +175,16 @@ fn port_of<'a>(of: &'a AllocationContext, label: &str) -> Option<&'a AllocatedPo
             .find(|port| number != 0 && [port.value, port.to].contains(&number))
     };
     ports.iter().find(|port| port.label == label).or_else(published)
+}
+
+/// Returns the address and the port in the allocation's shared network, if a label is the number of a port there. In a Pod every
+/// number is, because that needs no host access. In other groups, a published port's number keeps meaning that port.
+pub(super) fn inner_address_of(of: &AllocationContext, label: &str) -> Option<(String, u16)> {
+    let is_pod = of.shares_network() && of.group.pod_identity().is_some();
+    let is_inside = is_pod || of.group.is_all_in_bridge() && port_of(of, label).is_none();
+    let host = of.allocation.address.map_or(of.settings.address.get(), IpAddr::from);
+    let port = label.parse().ok().filter(|_| is_inside)?;
+    Some((host.to_string(), port))
 }
 
 /// Returns the node's address and port for a label or a number.

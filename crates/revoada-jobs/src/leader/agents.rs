@@ -21,6 +21,7 @@ use revoada_scheduler::{
 };
 use tokio::sync::watch;
 
+use super::network::NodeNetworkStream;
 use super::term::TermState;
 use super::{DEPOSED_HEADER, LeadingTerm, reports};
 use crate::assignment::StreamedAssignment;
@@ -84,10 +85,11 @@ impl LeadingTerm {
         let answered = match uri.path() {
             other if !may_ask(&standing, other) => return StatusCode::FORBIDDEN.into_response(),
             path::HEARTBEAT => term.heartbeat(peer, standing, request).await,
-            path::ASSIGNMENT => term.assignment(node, &standing).await,
+            path::ASSIGNMENT => term.assignment(peer, &standing).await,
             path::LOCATE => term.locate(node, &standing, request.into_body()).await,
             path::IMAGES => term.images(request.into_body()).await,
             path::RESOURCE => term.run_resource(request.into_body()).await,
+            path::SERVICES => term.put_services(request.into_body()).await,
             other if other.starts_with(path::RELAY) => term.relay(node, request).await,
             other if other.starts_with(path::API) => return self.answer_user(request).await,
             _ => return StatusCode::FORBIDDEN.into_response(),
@@ -198,7 +200,8 @@ impl TermState {
     }
 
     /// Opens the stream of a node's assignment, which replaces its former one.
-    async fn assignment(&self, node: WorkId, standing: &NodeStanding) -> Result<Response, WorkFailure> {
+    async fn assignment(&self, key: NodeId, standing: &NodeStanding) -> Result<Response, WorkFailure> {
+        let node = WorkId::of_bytes(key.as_bytes());
         if !standing.trusted {
             self.untrusted.turn(node).await.charge(HEARTBEAT_FULL_BYTES);
         }
@@ -207,24 +210,46 @@ impl TermState {
         let (wake, mut woken) = watch::channel(());
         woken.mark_changed();
         self.assignments.lock().insert(node, wake);
-        let start = (woken, self.states.clone(), StreamedAssignment::default());
-        let items = futures::stream::unfold(start, move |(mut woken, states, mut sent)| async move {
+        let network = NodeNetworkStream::new(self, key);
+        let start = (woken, self.states.clone(), StreamedAssignment::default(), network);
+        let items = futures::stream::unfold(start, move |(mut woken, states, mut sent, mut network)| async move {
             loop {
-                woken.changed().await.ok()?;
-                let state = states.borrow().clone();
-                if let Some(item) = sent.write(state.assignment(node)) {
-                    return Some((Ok::<_, Infallible>(item), (woken, states, sent)));
+                let assignment = tokio::select! {
+                    biased;
+                    woke = woken.changed() => {
+                        woke.ok()?;
+                        let state = states.borrow().clone();
+                        sent.write(state.assignment(node))
+                    }
+                    changed = network.changed() => changed.ok().map(|()| None)?,
+                };
+                // The network is read later and sent earlier, so it has each allocation that the node has.
+                let items: Vec<_> = network.next_item().into_iter().chain(assignment).collect();
+                if !items.is_empty() {
+                    return Some((Ok::<_, Infallible>(items.concat()), (woken, states, sent, network)));
                 }
             }
         });
         Ok(Body::from_stream(items).into_response())
     }
 
+    /// Returns the node of an allocation to which `asking` may connect through the TCP proxy. A trusted node may connect to
+    /// any, for its ingress and its node ports.
+    fn node_of_target(&self, asking: WorkId, allocation: Option<WorkId>) -> Result<WorkId, WorkFailure> {
+        let (state, network) = (self.committed(), self.network.borrow().clone());
+        let is_trusted = state.get::<WorkNode>(&asking).is_some_and(|node| node.trusted);
+        let reached = allocation.filter(|id| is_trusted || network.is_reached_from(asking, *id));
+        match reached.and_then(|id| network.endpoint(id)) {
+            Some(endpoint) => Ok(endpoint.node),
+            None => node_of_peer(&state, asking, allocation),
+        }
+    }
+
     async fn locate(&self, node: WorkId, standing: &NodeStanding, body: Body) -> Result<Response, WorkFailure> {
         let id = read_within(body, ID_BYTES_MAX, HEARTBEAT_WAIT_MAX)
             .await
             .unwrap_or_default();
-        let target = node_of_peer(&self.committed(), node, serde_json::from_slice(&id).ok())?;
+        let target = self.node_of_target(node, serde_json::from_slice(&id).ok())?;
         let is_trusted = |key: &NodeId| self.roster.standing(key).is_some_and(|target| target.trusted);
         let direct = self
             .key_of(target)
@@ -234,7 +259,7 @@ impl TermState {
 
     async fn relay(&self, node: WorkId, mut request: Request) -> Result<Response, WorkFailure> {
         *request.uri_mut() = reroot(request.uri(), path::RELAY, "");
-        let target = node_of_peer(&self.committed(), node, connected_allocation(request.uri().path()))?;
+        let target = self.node_of_target(node, connected_allocation(request.uri().path()))?;
         self.ask_agent(target, request).await.map_err(|error| invalid(&error))
     }
 

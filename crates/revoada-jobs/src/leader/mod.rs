@@ -10,6 +10,7 @@ mod batch;
 mod fixtures;
 mod images;
 mod launches;
+mod network;
 mod probe;
 mod reports;
 mod stale_copy;
@@ -31,7 +32,7 @@ use revoada_net::backoff::Backoff;
 use revoada_net::task;
 use revoada_nomad::{JobsUnavailable, NomadApi, WorkFailure};
 use revoada_rpc::NodeRpc;
-use revoada_scheduler::{VolumeCommand, WorkCommand, WorkOutcome, WorkState};
+use revoada_scheduler::{NetworkView, VolumeCommand, WorkCommand, WorkOutcome, WorkState};
 use revoada_store::access::AccessControl;
 use revoada_store::audit::AuditTrail;
 use revoada_store::{Keyspace, KeyspaceError, StoreError};
@@ -202,6 +203,8 @@ impl TermLoop {
         if has_places {
             announce_restored_volumes(&*settings.keyspace, &[]).await?;
         }
+        let snapshot = working.clone();
+        let network = task::blocking(move || NetworkView::of_cluster(&snapshot)).await;
         let (sender, commands) = mpsc::channel(COMMANDS_WAITING_MAX);
         let states = watch::Sender::new(Arc::new(working.clone()));
         let state = Arc::new(TermState {
@@ -219,6 +222,7 @@ impl TermLoop {
             keys: parking_lot::Mutex::default(),
             untrusted: UntrustedShares::default(),
             assignments: parking_lot::Mutex::default(),
+            network: watch::Sender::new(network),
         });
         let api = NomadApi::start(state.clone(), settings.audit.clone(), settings.access.clone());
         let running = Self {
@@ -283,9 +287,11 @@ impl TermLoop {
             std::mem::take(batch),
         );
         // Off the runtime: a large plan must not delay Raft's heartbeats.
-        let (reassigned, executed) = task::blocking(move || {
+        let mut network = self.term.network.borrow().clone();
+        let (reassigned, network, executed) = task::blocking(move || {
             let executed = ExecutedBatch::of(state, commands, now_ns, COMMIT_BYTES_MAX);
-            (executed.state.reassigned_since(&before), executed)
+            let network = network.follow(&before, &executed.state).then_some(network);
+            (executed.state.reassigned_since(&before), network, executed)
         })
         .await;
         let ExecutedBatch {
@@ -311,6 +317,9 @@ impl TermLoop {
         };
         if failure.is_none() {
             if has_changes {
+                if let Some(network) = network {
+                    self.term.network.send_replace(network);
+                }
                 let before = self.states.send_replace(Arc::new(state.clone()));
                 self.upkeep.follow(&before, &state);
                 self.term.reassign(&reassigned);

@@ -17,7 +17,9 @@ use revoada_core::keyspace::Revision;
 use revoada_liveness::{HeartbeatTiming, MachineAnswer, NodeMonitor, WorkStorage};
 use revoada_nomad::{JobsCluster, JobsMember, JobsUnavailable, NomadApi, WorkFailure};
 use revoada_rpc::{NodeRpc, RpcLane};
-use revoada_scheduler::{JobDocument, WorkCommand, WorkId, WorkNode, WorkNodeStatus, WorkOutcome, WorkState};
+use revoada_scheduler::{
+    JobDocument, NetworkView, WorkCommand, WorkId, WorkNode, WorkNodeStatus, WorkOutcome, WorkState,
+};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
@@ -72,6 +74,8 @@ pub struct TermState {
     pub untrusted: UntrustedShares,
     /// Wakes the stream of each node's assignment. Dropping a sender ends the stream.
     pub assignments: Mutex<BTreeMap<WorkId, watch::Sender<()>>>,
+    /// The network of the whole cluster. It is never older than `states`.
+    pub network: watch::Sender<NetworkView>,
 }
 
 impl TermState {
@@ -83,6 +87,11 @@ impl TermState {
     pub async fn confirm(&self) -> Result<(), JobsUnavailable> {
         let is_own = self.storage.confirm().await && self.is_current();
         is_own.then_some(()).ok_or(JobsUnavailable)
+    }
+
+    /// Returns true if the cluster has feature level 7.
+    pub fn is_upgraded(&self) -> bool {
+        self.settings.consensus.read(|cluster| cluster.feature_level()) >= super::upkeep::VOLUME_RECORDS
     }
 
     /// Returns the last committed state.

@@ -1,6 +1,6 @@
 //! The commands that the leader gives by itself: for silent nodes, periodic jobs, and changes of the cluster.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures::StreamExt as _;
@@ -10,12 +10,14 @@ use revoada_core::FeatureLevel;
 use revoada_core::resource::{ResourceRef, key};
 use revoada_liveness::MachineAnswer;
 use revoada_scheduler::{
-    JobRecord, JobResource, NamespacedName, VolumeCommand, WorkCommand, WorkId, WorkNode, WorkNodeStatus, WorkState,
+    JobRecord, JobResource, NamespacedName, NetworkCommand, VolumeCommand, WorkCommand, WorkId, WorkNode,
+    WorkNodeStatus, WorkState,
 };
 use tokio::time::Instant;
 
 use super::agents::secrets_of;
 use super::launches::PeriodicLaunches;
+use super::network;
 use super::probe::probe;
 use super::term::TermState;
 use crate::limits::{CLUSTER_POLL_INTERVAL, LIVENESS_POLL_INTERVAL};
@@ -36,18 +38,20 @@ pub struct LeaderUpkeep {
     launches: PeriodicLaunches,
     /// The key of the resource of each job that runs one.
     resources: BTreeMap<NamespacedName, bytes::Bytes>,
+    /// The jobs that may lack the labels of their Pods.
+    unidentified: BTreeSet<NamespacedName>,
     nodes_checked: Instant,
     cluster_checked: Instant,
 }
 
-fn key_of_resource(resource: &JobResource) -> bytes::Bytes {
+fn reference_of(resource: &JobResource) -> ResourceRef {
     let group = resource.api_version.split_once('/').map_or("", |(group, _)| group);
-    key(&ResourceRef {
+    ResourceRef {
         group: group.to_owned(),
         kind: resource.kind.clone(),
         namespace: resource.namespace.clone(),
         name: resource.name.clone(),
-    })
+    }
 }
 
 impl LeaderUpkeep {
@@ -57,6 +61,7 @@ impl LeaderUpkeep {
             finished: Vec::new(),
             launches: PeriodicLaunches::default(),
             resources: BTreeMap::new(),
+            unidentified: BTreeSet::new(),
             nodes_checked: term.began,
             cluster_checked: term.began,
             term,
@@ -87,8 +92,11 @@ impl LeaderUpkeep {
             self.resources.extend(
                 job.resource
                     .as_ref()
-                    .map(|resource| (job.key.clone(), key_of_resource(resource))),
+                    .map(|resource| (job.key.clone(), key(&reference_of(resource)))),
             );
+            if network::lacks_pod_identity(after, job) {
+                self.unidentified.insert(job.key.clone());
+            }
         }
     }
 
@@ -103,10 +111,11 @@ impl LeaderUpkeep {
     /// Returns the commands that are due. They have to be executed on `state` before any other.
     pub fn commands(&mut self, state: &WorkState, now_ns: u64) -> Vec<WorkCommand> {
         let mut commands = Vec::new();
-        if !state.records_volumes()
-            && self.term.settings.consensus.read(|cluster| cluster.feature_level()) >= VOLUME_RECORDS
-        {
+        if !state.records_volumes() && self.term.is_upgraded() {
             commands.push(WorkCommand::Volume(VolumeCommand::Enable));
+        }
+        if state.network_range().is_none() && self.term.is_upgraded() {
+            commands.push(WorkCommand::Network(NetworkCommand::Enable));
         }
         self.judge(state, &mut commands);
         if self.nodes_checked.elapsed() >= LIVENESS_POLL_INTERVAL {
@@ -118,6 +127,7 @@ impl LeaderUpkeep {
             self.cluster_checked = Instant::now();
             self.follow_members(state, &mut commands);
             self.follow_resources(&mut commands);
+            self.follow_services(state, &mut commands);
         }
         commands
     }
@@ -182,6 +192,23 @@ impl LeaderUpkeep {
                 }
             }
         }
+    }
+
+    /// Deletes the Services whose resources were deleted, and looks up the labels of Pods from before the upgrade.
+    fn follow_services(&mut self, state: &WorkState, commands: &mut Vec<WorkCommand>) {
+        if state.all::<revoada_scheduler::PodService>().len() == 0 {
+            return;
+        }
+        let view = self.term.settings.keyspace.view_at_hand();
+        commands.extend(network::deleted_services(state, &view));
+        self.unidentified.retain(|key| {
+            let job = state
+                .get::<JobRecord>(key)
+                .filter(|job| network::lacks_pod_identity(state, job));
+            let command =
+                job.and_then(|job| network::identification(job, &reference_of(job.resource.as_ref()?), &view));
+            command.map(|command| commands.push(command)).is_some()
+        });
     }
 
     /// Purges the jobs whose resources were deleted, by whatever means.

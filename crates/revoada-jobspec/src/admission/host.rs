@@ -13,7 +13,7 @@ use super::services::{networks, port_labels};
 use super::{escapes, printable};
 
 /// The first port that every user of a machine may listen on.
-const UNPRIVILEGED_PORT_MIN: u16 = 1_024;
+pub(crate) const UNPRIVILEGED_PORT_MIN: u16 = 1_024;
 
 /// Options of containers that are harmless with any value.
 const HARMLESS_OPTIONS: &str = "command args entrypoint ports port_map labels work_dir working_dir hostname dns dns_servers \
@@ -33,7 +33,9 @@ pub fn host_options(job: &JobSpec) -> Vec<String> {
         // A host volume is a path of the machine, such as the engine's socket, and belongs to no namespace.
         let volumes = group.volumes.values();
         options.extend(volumes.map(|volume| format!("host volume {:?}", volume.source)));
-        of_services(&group.services, &ports, &mut options);
+        // The probes of a Pod connect from inside its own network, so no number leads to the host.
+        let probes_inside = group.pod_identity().is_some() && group.is_all_in_bridge();
+        of_services(&group.services, &ports, probes_inside, &mut options);
         found.extend(
             options
                 .iter()
@@ -42,7 +44,7 @@ pub fn host_options(job: &JobSpec) -> Vec<String> {
         for task in &group.tasks {
             let mut options = of_driver(task);
             of_files(task, &mut options);
-            of_services(&task.services, &ports, &mut options);
+            of_services(&task.services, &ports, probes_inside, &mut options);
             found.extend(
                 options
                     .iter()
@@ -71,12 +73,14 @@ fn of_networks(group: &TaskGroup) -> Vec<String> {
 }
 
 /// Adds the services and checks that point at something else than a port of their own allocation.
-fn of_services(services: &[ServiceSpec], ports: &BTreeSet<&str>, options: &mut Vec<String>) {
+fn of_services(services: &[ServiceSpec], ports: &BTreeSet<&str>, probes_inside: bool, options: &mut Vec<String>) {
     for service in services {
         if !service.address.is_empty() {
             options.push(format!("service {:?} with address {:?}", service.name, service.address));
         }
-        let labels = std::iter::once(&service.port_label).chain(service.checks.iter().map(|check| &check.port_label));
+        let probed = service.checks.iter().map(|check| &check.port_label);
+        let outside = probed.filter(|label| !(probes_inside && label.parse::<u16>().is_ok()));
+        let labels = std::iter::once(&service.port_label).chain(outside);
         let is_own = |label: &str| ports.contains(label) && !label.contains("${");
         for label in labels.filter(|label| !label.is_empty() && !is_own(label)) {
             options.push(format!(

@@ -53,7 +53,7 @@ pub(super) fn check_job(job: &JobSpec, whole: &Value, target: JobTarget<'_>, fou
             ));
         }
         found.require(
-            !is_system(job) || group.count <= 1,
+            !matches!(job.kind_of(group), JobType::System | JobType::Sysbatch) || group.count <= 1,
             format_args!(
                 "Job task group {name} has count {}. Count cannot exceed 1 with system scheduler",
                 group.count
@@ -63,10 +63,6 @@ pub(super) fn check_job(job: &JobSpec, whole: &Value, target: JobTarget<'_>, fou
             check_group(group, fields, job, found);
         });
     }
-}
-
-fn is_system(job: &JobSpec) -> bool {
-    matches!(job.kind, JobType::System | JobType::Sysbatch)
 }
 
 fn is_batch(job: &JobSpec) -> bool {
@@ -307,6 +303,9 @@ fn check_group(group: &TaskGroup, fields: &Value, job: &JobSpec, found: &mut Job
     check_placement(&group.constraints, &group.affinities, &group.spreads, job, found);
     check_policies(group, job, found);
     check_networks(group, found);
+    if let Some(connectivity) = &group.connectivity {
+        super::connectivity::check_connectivity(connectivity, found);
+    }
     check_volumes(group, found);
     check_ignored(group, fields, found);
     ineffective::check_group(group, fields, job, found);

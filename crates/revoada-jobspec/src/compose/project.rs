@@ -3,13 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use revoada_scheduler::limits::VARIABLE_PATH_BYTES_MAX;
-use revoada_scheduler::{META_ALIASES, META_DEPENDS_ON, META_GROUP_NAMES, META_IMAGE_VOLUMES, StringMap};
-use serde_json::json;
+use revoada_scheduler::{
+    META_ALIASES, META_DEPENDS_ON, META_GLOBAL, META_GROUP_NAMES, META_IMAGE_VOLUMES, StringMap, is_host_name,
+};
+use serde_json::{Value, json};
 
 use super::copies::BinaryFiles;
 use super::fields::{ComposeField, ComposeReport, ComposeSection};
 use super::limits::SERVICES_MAX;
 use super::mounts::{ProjectStorage, ServiceMounts};
+use super::networks::ProjectNetworks;
 use super::scheduling::{self, ServiceRole};
 use super::shared_networks::SharedNetworks;
 use super::{
@@ -58,11 +61,6 @@ fn group_name(service: &str) -> String {
     service.replace('.', "-")
 }
 
-fn is_host_name(name: &str) -> bool {
-    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
-    name.starts_with(|c: char| c.is_ascii_alphanumeric()) && name.len() <= 253 && name.chars().all(is_allowed)
-}
-
 /// Translates a project. The result counts only if the report has no problems.
 pub fn translate(
     input: ComposeInput<'_>,
@@ -75,7 +73,7 @@ pub fn translate(
     // The specification keeps `version` only for old files.
     let _ = (top.get("name"), top.get("version"));
     top.refuse("models", "");
-    warn_of_networks(&top.get("networks"));
+    let declared = ProjectNetworks::read(&top.get("networks"), name, input.cluster.is_upgraded);
     let services = top.get("services");
     let enabled = open_services(&services, &model.enabled_services(input.profiles));
     let is_stack = swarm::is_stack(&top.field, &enabled);
@@ -86,7 +84,7 @@ pub fn translate(
         .iter()
         .map(|(_, section)| storage.read_volumes(section))
         .collect();
-    let (mut groups, mut modes) = (Vec::new(), BTreeSet::new());
+    let (mut groups, mut globals) = (Vec::new(), BTreeSet::new());
     let mut secrets = BTreeMap::<String, StringMap>::new();
     for ((service, section), volumes) in enabled.iter().zip(&volumes) {
         let group_name = group_name(service);
@@ -121,17 +119,27 @@ pub fn translate(
             is_in_stack: is_stack,
             is_upgraded: input.cluster.is_upgraded,
         };
-        modes.insert(scheduling::add(section, role, &mut group, &mut task));
-        ports::add_to(&mut group, &ports, modes.contains("system"));
+        let is_global = scheduling::add(section, role, &mut group, &mut task) == "system";
+        globals.extend(is_global.then_some(*service));
+        ports::add_to(&mut group, &ports, is_global);
+        declared.add_to(&mut group, section, &relations.names_of(service));
         group["Tasks"] = json!([task]);
         groups.push(group);
     }
-    let groups = networks.join_groups(&enabled, groups);
-    if modes.len() > 1 {
-        services.refuse("`deploy.mode: global` must be set on all services or on none: move them to a separate file");
+    let mut groups = networks.join_groups(&enabled, groups);
+    for service in globals.iter().filter(|one| !globals.contains(networks.owner_of(one))) {
+        let (mode, owner) = (
+            services.child(service).child("deploy").child("mode"),
+            networks.owner_of(service),
+        );
+        mode.refuse(format!("must be that of {owner}, whose network this service uses"));
+    }
+    let kind = mark_global_groups(&mut groups, &globals.into_iter().map(group_name).collect());
+    if !input.cluster.is_upgraded && groups.iter().any(|group| !group["Meta"][META_GLOBAL].is_null()) {
+        services.refuse("global and replicated services can share a file only after `revoada upgrade finish`");
     }
     let job = json!({
-        "ID": name, "Name": name, "Type": modes.first(), "Meta": {META_GROUP_NAMES: "true", DOLLAR_KEY: "$"},
+        "ID": name, "Name": name, "Type": kind, "Meta": {META_GROUP_NAMES: "true", DOLLAR_KEY: "$"},
         "TaskGroups": groups,
     });
     let warnings = Vec::new();
@@ -149,14 +157,18 @@ fn discards_image_volumes(own: &ComposeSection<'_>) -> bool {
     discards == Some(true)
 }
 
-/// Warns of the networks, unless they are only the default one, which `docker compose config` adds.
-fn warn_of_networks(networks: &ComposeField<'_>) {
-    let is_default = |(name, network): &(&str, ComposeField<'_>)| {
-        *name == "default" && network.entries().iter().all(|(key, _)| *key == "name")
-    };
-    if !networks.entries().iter().all(is_default) {
-        networks.warn("has no effect: all services of the project share one network, with no fixed addresses");
+/// Returns the type of the job. A project with global and replicated services is a service job that marks the global ones.
+fn mark_global_groups(groups: &mut [Value], globals: &BTreeSet<String>) -> &'static str {
+    let is_global = |group: &Value| group["Name"].as_str().is_some_and(|name| globals.contains(name));
+    if groups.iter().all(is_global) {
+        return "system";
     }
+    for group in groups.iter_mut().filter(|group| is_global(group)) {
+        group["Meta"][META_GLOBAL] = "true".into();
+        // A service job would give it the default, which replaces one allocation every 30 seconds.
+        group["Update"] = json!({"MaxParallel": 0});
+    }
+    "service"
 }
 
 /// Returns the services with these names.
@@ -180,10 +192,22 @@ fn open_services<'a>(services: &ComposeField<'a>, names: &[&str]) -> Vec<(&'a st
     all.into_iter().map(open).collect()
 }
 
+/// Reads a host name. An empty one counts as none.
+fn host_name<'a>(field: &ComposeField<'a>) -> Option<&'a str> {
+    let name = field.text().filter(|name| !name.is_empty())?;
+    if !is_host_name(name) {
+        field.refuse(format!("{name:?} is not a host name"));
+    }
+    Some(name)
+}
+
 /// The further names of services, and the order of their starts.
 #[derive(Default)]
 struct ServiceRelations<'a> {
+    /// The names that each one has in all its networks.
     aliases: BTreeMap<&'a str, BTreeSet<&'a str>>,
+    /// The names that each one has in some network. Allocations without an address know all of them.
+    network_aliases: BTreeMap<&'a str, BTreeSet<&'a str>>,
     /// The services that each one waits for, with the conditions.
     awaited: BTreeMap<&'a str, BTreeMap<&'a str, &'static str>>,
     /// The services of its own group that each one waits for, as `TASK:CONDITION`.
@@ -219,7 +243,8 @@ impl<'a> ServiceRelations<'a> {
         for (name, awaited) in std::mem::take(&mut self.awaited) {
             let (owner, field) = (networks.owner_of(name), all.child(name).child("depends_on"));
             if owner != name {
-                let names = self.aliases.remove(name).unwrap_or_default();
+                let mut names = self.aliases.remove(name).unwrap_or_default();
+                names.extend(self.network_aliases.remove(name).unwrap_or_default());
                 self.aliases.entry(owner).or_default().extend(names);
             }
             let of_owner = self.awaited.entry(owner).or_default();
@@ -241,12 +266,12 @@ impl<'a> ServiceRelations<'a> {
 
     fn read_names(&mut self, name: &'a str, service: &ComposeSection<'a>) {
         self.aliases.entry(name).or_default().insert(name);
-        let mut names = vec![service.get("container_name"), service.get("hostname")];
         let networks = service.get("networks");
         if networks.value.is_object() {
             for (_, network) in networks.entries() {
                 let network = network.section();
-                names.extend(network.get("aliases").items());
+                let aliases = network.get("aliases").items();
+                (self.network_aliases.entry(name).or_default()).extend(aliases.iter().filter_map(host_name));
                 network.ignore("ipv4_address ipv6_address", ": reach the service by its name");
                 network.ignore(
                     "link_local_ips mac_address priority gw_priority driver_opts interface_name",
@@ -256,11 +281,12 @@ impl<'a> ServiceRelations<'a> {
         } else {
             networks.texts();
         }
-        for field in names {
-            if let Some(alias) = field.text().filter(|alias| !alias.is_empty()) {
-                self.alias(name, alias, &field);
-            }
-        }
+        let names = [service.get("container_name"), service.get("hostname")];
+        (self.aliases.entry(name).or_default()).extend(names.iter().filter_map(host_name));
+    }
+
+    fn names_of(&self, service: &str) -> BTreeSet<&'a str> {
+        self.aliases.get(service).cloned().unwrap_or_default()
     }
 
     fn alias(&mut self, service: &'a str, alias: &'a str, field: &ComposeField<'_>) {
@@ -333,8 +359,9 @@ impl<'a> ServiceRelations<'a> {
 
     fn meta(&self, service: &str) -> StringMap {
         let group = group_name(service);
-        let aliases = self.aliases.get(service).into_iter().flatten();
-        let aliases: Vec<&str> = aliases.copied().filter(|alias| *alias != group).collect();
+        let mut aliases = self.names_of(service);
+        aliases.extend(self.network_aliases.get(service).into_iter().flatten());
+        let aliases: Vec<&str> = aliases.into_iter().filter(|alias| *alias != group).collect();
         let awaited = self.awaited.get(service).into_iter().flatten();
         let awaited: Vec<String> = awaited
             .map(|(on, condition)| format!("{}:{condition}", group_name(self.networks.owner_of(on))))

@@ -46,7 +46,9 @@ pub struct ServiceRole {
 /// Completes the group and the task of a service, and returns the type of job that it needs.
 pub fn add(service: &ComposeSection<'_>, role: ServiceRole, group: &mut Value, task: &mut Value) -> &'static str {
     let deploy = service.get("deploy").section();
-    deploy.ignore("labels endpoint_mode rollback_config", "");
+    deploy.ignore("labels rollback_config", "");
+    // It is read with the networks.
+    deploy.get("endpoint_mode");
     let mode = deploy.get("mode").parsed("replicated or global", |text| match text {
         "replicated" => Some("service"),
         "global" => Some("system"),

@@ -1,5 +1,6 @@
 mod loading;
 mod mounts;
+mod networks;
 mod reference;
 mod values;
 

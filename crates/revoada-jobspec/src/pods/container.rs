@@ -199,7 +199,7 @@ impl PodReader<'_> {
         })
     }
 
-    /// Adds a port of the Pod to its group, and returns the label.
+    /// Adds a port of the Pod to its group, and returns the label. A private port is not added, and its label is its number.
     pub(super) fn add_port(&mut self, inside: &Value, outside: &Value, field: &str) -> String {
         let number = inside.as_u64().filter(|number| (1..=65_535).contains(number));
         if number.is_none() {
@@ -209,6 +209,9 @@ impl PodReader<'_> {
             );
         }
         let number = number.unwrap_or_default();
+        if self.has_private_ports() && is_zero(outside) {
+            return number.to_string();
+        }
         let label = format!("p{number}");
         let outside = if self.pod["hostNetwork"] == true {
             inside
@@ -266,8 +269,10 @@ impl PodReader<'_> {
                 "name:text containerPort:number hostPort:number protocol:text hostIP:text",
             );
             let label = self.add_port(&port["containerPort"], &port["hostPort"], &field);
-            first.get_or_insert(label);
+            let is_private = self.has_private_ports() && is_zero(&port["hostPort"]);
+            first = first.or((!is_private).then_some(label));
             let network = match (text(&port["hostIP"]), text(&port["protocol"])) {
+                (_, "" | "TCP" | "UDP") if is_private => continue,
                 ("", "" | "TCP" | "UDP") if is_zero(&port["hostPort"]) => continue,
                 ("" | "0.0.0.0", "" | "TCP" | "UDP") => "all",
                 ("127.0.0.1", "" | "TCP" | "UDP") => "loopback",

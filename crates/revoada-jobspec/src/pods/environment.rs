@@ -135,6 +135,9 @@ impl PodReader<'_> {
             ("metadata.uid", _) => return Some(vec![of_node("NOMAD_ALLOC_ID")]),
             ("spec.nodeName", _) => return Some(vec![of_node("node.unique.name")]),
             ("status.hostIP" | "status.hostIPs" | "status.podIP" | "status.podIPs", _) => {
+                if path.starts_with("status.pod") && self.has_private_ports() {
+                    return Some(vec![of_node(revoada_scheduler::ADDRESS_VALUE)]);
+                }
                 if path.starts_with("status.pod") && self.pod["hostNetwork"] != true {
                     self.warn(
                         field,

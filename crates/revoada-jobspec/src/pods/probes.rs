@@ -153,7 +153,7 @@ impl PodReader<'_> {
             self.port_label(container, &request["port"], field),
             text(&request["path"]),
         );
-        // The request goes through the published port.
+        // Unless the Pod's ports are private, the request goes through the published port.
         if let Some(published) = self
             .ports
             .values_mut()

@@ -104,6 +104,12 @@ impl<'a> PodReader<'a> {
         }
     }
 
+    /// Returns true if only a `hostPort` opens a port on the Pod's machine. Nodes of version 0.7.0 probe through published
+    /// ports, and with `hostNetwork` every port is the machine's.
+    pub(super) fn has_private_ports(&self) -> bool {
+        self.support == PodSupport::Full && self.pod["hostNetwork"] != true
+    }
+
     /// Returns the whole path of a field of the Pod's `spec`.
     pub(super) fn at(&self, field: &str) -> String {
         format!("{}.{field}", self.path)

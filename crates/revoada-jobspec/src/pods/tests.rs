@@ -98,14 +98,10 @@ fn a_stateful_set_becomes_a_job_that_needs_no_host_access() {
         (100, 64, 1_024)
     );
     assert_eq!(main.config["mount"][0]["source"], "data-db-${NOMAD_ALLOC_INDEX}");
-    assert_eq!(
-        group.networks[0]
-            .dynamic_ports
-            .iter()
-            .map(|port| port.to)
-            .collect::<Vec<_>>(),
-        [5_432, 8_080]
-    );
+    assert_eq!(group.networks[0].dynamic_ports, []);
+    let probed = main.services[0].checks.iter().map(|check| &check.port_label);
+    assert_eq!(Vec::from_iter(probed), ["8080", "5432"]);
+    assert_eq!(group.pod_identity().unwrap().ports["sql/tcp"], "5432");
     assert_eq!(main.services[0].checks[1].check_restart.as_ref().unwrap().limit, 3);
     assert_eq!(host_options(&job), [""; 0]);
     assert_eq!(

@@ -7,8 +7,7 @@ use revoada_client::job_reports::{
     AllocationReport, DeploymentReport, GroupReport, JobReport, JobState, ReplicaHealth, ReplicaState,
 };
 use revoada_scheduler::{
-    Allocation, ClientStatus, DesiredStatus, JobDeployment, JobRecord, JobStatus, JobType, JobVersion, TaskGroup,
-    WorkState,
+    Allocation, ClientStatus, DesiredStatus, JobDeployment, JobRecord, JobStatus, JobVersion, TaskGroup, WorkState,
 };
 
 use super::{allocation, problems, time_text, word};
@@ -87,10 +86,6 @@ pub(super) fn report(
     report
 }
 
-const fn is_per_node(kind: JobType) -> bool {
-    matches!(kind, JobType::System | JobType::Sysbatch)
-}
-
 /// Returns true for a periodic or parameterized job, as opposed to one of its launches.
 fn has_launches(version: &JobVersion) -> bool {
     let job = &version.job;
@@ -109,7 +104,6 @@ fn current_allocations<'a>(state: &'a WorkState, job: &JobRecord, version: &JobV
     let all = state.allocations_of_job(&job.key);
     let mut all: Vec<_> = all.filter(|one| one.job_create_index == job.indexes.create).collect();
     all.sort_by_key(|one| std::cmp::Reverse(one.indexes.create));
-    let is_per_node = is_per_node(version.job.kind);
     let counts: BTreeMap<&str, u32> = version
         .job
         .task_groups
@@ -118,6 +112,7 @@ fn current_allocations<'a>(state: &'a WorkState, job: &JobRecord, version: &JobV
         .collect();
     let mut seen = BTreeSet::new();
     all.retain(|&one| {
+        let is_per_node = version.job.is_per_node(&one.group);
         let replica = if is_per_node { one.node.0 } else { one.index.into() };
         let is_last = seen.insert((&one.group, replica));
         let is_declared = counts.get(&*one.group).is_some_and(|count| one.index < *count);
@@ -132,7 +127,7 @@ fn current_allocations<'a>(state: &'a WorkState, job: &JobRecord, version: &JobV
 fn group_report(job: &JobRecord, version: &JobVersion, group: &TaskGroup, own: &[AllocationReport]) -> GroupReport {
     let summary = job.summary.get(&group.name).cloned().unwrap_or_default();
     let count = |accepts: fn(&AllocationReport) -> bool| own.iter().filter(|one| accepts(one)).count() as u64;
-    let replicas = match is_per_node(version.job.kind) {
+    let replicas = match version.job.is_per_node(&group.name) {
         true => count(|one| one.desired == "run") + u64::from(summary.queued),
         false => group.count.into(),
     };

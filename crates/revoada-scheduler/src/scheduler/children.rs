@@ -24,7 +24,7 @@ impl JobSpec {
     }
 
     /// Returns true if it does not run itself.
-    pub(super) const fn has_children(&self) -> bool {
+    pub(crate) const fn has_children(&self) -> bool {
         self.periodic.is_some() || self.is_parameterized()
     }
 }

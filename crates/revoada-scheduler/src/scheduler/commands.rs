@@ -115,6 +115,7 @@ impl WorkState {
             WorkCommand::DeleteVariable { key, check_index } => self.delete_variable(&key, check_index)?,
             WorkCommand::PutNamespace(namespace) => self.put_namespace(namespace)?,
             WorkCommand::DeleteNamespace(name) => self.delete_namespace(&name)?,
+            WorkCommand::Network(command) => self.run_network_command(command)?,
             WorkCommand::Volume(command) => self.run_volume_command(command)?,
             WorkCommand::Transfer(command) => self.run_transfer_command(command)?,
             WorkCommand::CollectGarbage => self.collect_all_garbage(),

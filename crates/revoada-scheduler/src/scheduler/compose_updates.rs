@@ -67,6 +67,31 @@ impl JobPass<'_> {
             && (is_changed || !allocations.iter().any(|one| one.group != group && is_outdated(one)))
     }
 
+    /// Returns true if an allocation replaces another one of a global service, for the newest version.
+    fn is_global_replacement(&self, one: &Allocation) -> bool {
+        one.is_live()
+            && one.previous.is_some()
+            && one.indexes.create > self.version.indexes.create
+            && self.version.job.is_from_compose()
+            && self.version.job.is_per_node(&one.group)
+    }
+
+    /// Returns true if a global service has not shown yet that its new version works. It has no part in the deployment, which
+    /// must not mark the version as stable before that.
+    pub fn awaits_global_service(&self, allocations: &[Arc<Allocation>]) -> bool {
+        allocations.iter().any(|one| {
+            let makes_room = one.may_run() && one.next.is_none() && one.desired_description == UPDATED;
+            (makes_room && self.version.job.is_per_node(&one.group))
+                || (one.verdict().is_none() && self.is_global_replacement(one))
+        })
+    }
+
+    /// Returns true if the new version of a global service does not work.
+    pub fn has_unhealthy_global_service(&self, allocations: &[Arc<Allocation>]) -> bool {
+        let mut unhealthy = allocations.iter().filter(|one| one.verdict() == Some(false));
+        unhealthy.any(|one| self.is_global_replacement(one))
+    }
+
     /// Returns true if a service without a part in the deployment has failed. Those that wait for its exit never start.
     pub fn has_failed_prerequisite(&self, deployment: &JobDeployment, allocations: &[Arc<Allocation>]) -> bool {
         self.version.job.is_from_compose()

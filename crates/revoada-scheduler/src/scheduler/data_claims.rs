@@ -12,9 +12,9 @@ use serde_json::{Map, Value};
 use super::evaluations::EvaluationCause;
 use super::volumes::as_arguments;
 use crate::{
-    Allocation, ClientStatus, DataClaim, DataClaimKey, JobSpec, JobType, META_GROUP_NAMES, META_ORDERED_INIT,
-    NamespacedName, TaskGroup, TaskPhase, VolumeRequest, WorkId, WorkNode, WorkNodeStatus, WorkOutcome, WorkState,
-    is_volume_name, limits,
+    Allocation, ClientStatus, DataClaim, DataClaimKey, JobSpec, META_GROUP_NAMES, META_ORDERED_INIT, NamespacedName,
+    TaskGroup, TaskPhase, VolumeRequest, WorkId, WorkNode, WorkNodeStatus, WorkOutcome, WorkState, is_volume_name,
+    limits,
 };
 use revoada_core::planted::{Bug, is_planted};
 use revoada_core::text::shell_word;
@@ -373,7 +373,7 @@ impl WorkState {
             }
             return;
         }
-        let job = job.filter(|job| matches!(job.kind, JobType::Service | JobType::Batch));
+        let job = job.filter(|job| !job.is_per_node(&allocation.group));
         let group = job.and_then(|job| job.group(&allocation.group));
         let mut volumes = group
             .map(|group| volumes_of(group, allocation.index))

@@ -349,12 +349,17 @@ impl JobPass<'_> {
         if self.deployment.is_some() {
             return;
         }
+        let job = &self.version.job;
+        let replicated = job
+            .task_groups
+            .iter()
+            .filter(|group| job.kind_of(group) == JobType::Service);
         let deployment = JobDeployment {
             job: self.key.clone(),
             job_version: self.version.version,
             job_create_index: self.create_index,
             job_modify_index,
-            groups: self.version.job.task_groups.iter().filter_map(progress_of).collect(),
+            groups: replicated.filter_map(progress_of).collect(),
             ..JobDeployment::default()
         };
         if !deployment.groups.is_empty() {
@@ -384,7 +389,9 @@ impl JobPass<'_> {
                 self.state.fail_deployment(deployment, reason, reverts);
                 return;
             }
-            self.promote_or_complete(&mut deployment);
+            let awaits_global = self.awaits_global_service(allocations);
+            self.awaits_health |= awaits_global;
+            self.promote_or_complete(&mut deployment, awaits_global);
         }
         self.state.write_deployment(deployment);
     }
@@ -414,7 +421,7 @@ impl JobPass<'_> {
         deployment: &JobDeployment,
         allocations: &[Arc<Allocation>],
     ) -> Option<(&'static str, bool)> {
-        if self.has_failed_prerequisite(deployment, allocations) {
+        if self.has_failed_prerequisite(deployment, allocations) || self.has_unhealthy_global_service(allocations) {
             return Some((UNHEALTHY, deployment.groups.values().any(|group| group.auto_revert)));
         }
         let mut failure = None;
@@ -437,7 +444,7 @@ impl JobPass<'_> {
         failure
     }
 
-    fn promote_or_complete(&mut self, deployment: &mut JobDeployment) {
+    fn promote_or_complete(&mut self, deployment: &mut JobDeployment, awaits_global: bool) {
         let mut unpromoted: Vec<_> = deployment
             .groups
             .values_mut()
@@ -451,10 +458,11 @@ impl JobPass<'_> {
                     .for_each(|group| group.promote(self.state.now_ns()));
                 self.state.memory.mark(&self.key, EvaluationCause::DEPLOYMENT);
             }
-        } else if deployment
-            .groups
-            .values()
-            .all(|group| group.healthy >= group.desired_total)
+        } else if !awaits_global
+            && deployment
+                .groups
+                .values()
+                .all(|group| group.healthy >= group.desired_total)
         {
             deployment.status = DeploymentStatus::Successful;
             deployment.description = "Deployment completed successfully".to_owned();

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::evaluations::EvaluationCause;
 use super::instances::MIGRATED;
 use super::nanoseconds;
-use crate::{Allocation, JobType, NodeDrain, WorkId, WorkNode, WorkOutcome, WorkRefused, WorkState, limits};
+use crate::{Allocation, NodeDrain, WorkId, WorkNode, WorkOutcome, WorkRefused, WorkState, limits};
 
 impl NodeDrain {
     /// Returns the time at which all allocations are stopped; none for never.
@@ -105,7 +105,7 @@ impl WorkState {
         let is_over = drain.ends_ns().is_some_and(|ends_ns| ends_ns <= self.now_ns());
         let is_system = |allocation: &Arc<Allocation>| {
             let version = self.version_of(allocation);
-            version.is_some_and(|version| matches!(version.job.kind, JobType::System | JobType::Sysbatch))
+            version.is_some_and(|version| version.job.is_per_node(&allocation.group))
         };
         let present = self
             .allocations_of_node(node.id)

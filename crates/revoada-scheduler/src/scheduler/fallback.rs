@@ -10,7 +10,7 @@ use super::data_claims::{has_started, volumes_of};
 use super::submissions::edited;
 use super::updates::needs_new_allocations;
 use super::volumes::GroupMounts;
-use crate::{Allocation, JobRecord, JobSpec, JobVersion, TaskGroup, WorkState};
+use crate::{Allocation, JobRecord, JobSpec, JobVersion, META_GLOBAL, TaskGroup, WorkState};
 
 /// An earlier version, with some groups of the newest one.
 pub(super) struct FallbackVersion {
@@ -59,6 +59,17 @@ impl WorkState {
             let mut groups: Vec<Value> = returning.chain(staying.cloned()).collect();
             // In the order of the newest version, the result equals that if no group returns.
             groups.sort_by_key(position);
+            // One of the two versions has only global services, which a service job has to mark.
+            if target.job.kind != newest.job.kind {
+                job["Type"] = "service".into();
+                for group in &mut groups {
+                    let stays = kept.iter().any(|one| one.name == name(group));
+                    let origin = if stays { &newest.job } else { &target.job };
+                    if origin.is_per_node(&name(group)) {
+                        group["Meta"][META_GLOBAL] = "true".into();
+                    }
+                }
+            }
             job["TaskGroups"] = groups.into();
         });
         FallbackVersion {

@@ -154,12 +154,12 @@ impl JobPass<'_> {
     /// Returns true if a system job returns to the sticky disk of a stopped allocation when its node is in service again.
     fn keeps_system_disk(&self, stopped: &Allocation) -> bool {
         let job = &self.version.job;
-        job.kind == JobType::System
-            && self.runs()
+        self.runs()
             && stopped.job_create_index == self.create_index
             && stopped.next.is_none()
             && job
                 .group(&stopped.group)
+                .filter(|group| job.kind_of(group) == JobType::System)
                 .is_some_and(|group| group.ephemeral_disk.sticky || group.ephemeral_disk.migrate)
             && self
                 .state

@@ -297,6 +297,13 @@ impl JobPass<'_> {
             Ok(NodeChoice { node, has_room }) => (node, has_room),
             Err(result) => return result,
         };
+        if let Some(range) = self.state.range_for(job, name, &node)
+            && !self.has_address_for(name, range)
+        {
+            // The end of the allocation that it replaces would free an address, but only at the price of an outage.
+            self.queue(name, None);
+            return PlacementResult::Queued;
+        }
         if !has_room || running.is_some_and(|old| is_alone || old.exclusive) {
             if let Some(old) = running {
                 self.stop(pass, instance, old, UPDATED);
@@ -471,6 +478,8 @@ impl JobPass<'_> {
         let failed = previous.filter(|_| order.is_attempt);
         let history = failed.map(|failed| history_after(group.reschedule_policy.as_ref(), failed, now_ns));
         let ports = self.state.assign_ports(&node.fingerprint.address, &ranking.ports);
+        let range = self.state.range_for(&order.version.job, &group.name, node);
+        let address = range.and_then(|_| self.state.acquire_address(crate::AddressOwner::Allocation(id)));
         let allocation = self.state.write_allocation(Allocation {
             id,
             job: self.key.clone(),
@@ -487,6 +496,7 @@ impl JobPass<'_> {
             reserved: ranking.reserved_on(node),
             disk_mb: group.ephemeral_disk.size_mb,
             ports,
+            address,
             previous: previous.map(|previous| previous.id),
             reschedules: history.unwrap_or_default(),
             create_ns: now_ns,

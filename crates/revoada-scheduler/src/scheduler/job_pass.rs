@@ -146,7 +146,7 @@ impl JobPass<'_> {
             }
         }
         for (group, allocations) in groups.iter().zip(kept) {
-            match version.job.kind {
+            match version.job.kind_of(group) {
                 JobType::Service | JobType::Batch => self.reconcile_replicas(group, &allocations),
                 JobType::System | JobType::Sysbatch => self.reconcile_system_group(group, &allocations),
             }
@@ -158,6 +158,7 @@ impl JobPass<'_> {
         self.finish_evaluation();
         self.finish_deployment(&allocations);
         self.write_job(&allocations);
+        self.update_service_addresses();
         self.collect_garbage(&allocations);
         let (memory, key) = (&mut self.state.memory, &self.key);
         memory.set_timer(key, self.next_ns);
@@ -193,11 +194,15 @@ impl JobPass<'_> {
             }
             job.waiting = std::mem::take(&mut self.waiting);
         }
+        let has_global = spec
+            .task_groups
+            .iter()
+            .any(|group| spec.kind_of(group) == JobType::System);
         let is_superseded = job.version != self.version.version;
         self.state.put(job);
         let status = if self.version.stop {
             JobStatus::Dead
-        } else if spec.has_children() || spec.kind == JobType::System || allocations.iter().any(|one| one.is_live()) {
+        } else if spec.has_children() || has_global || allocations.iter().any(|one| one.is_live()) {
             JobStatus::Running
         } else if self.is_cut_short || is_superseded || !self.queued.is_empty() || !self.followups.is_empty() {
             JobStatus::Pending

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 
+use super::addresses::AddressBook;
 use super::evaluations::EvaluationCause;
 use super::ports::PortTable;
 use crate::{
@@ -109,6 +110,7 @@ pub(crate) struct SchedulerMemory {
     /// The value of [`WorkState::written`] at which the present run ends.
     pub(super) written_max: u64,
     pub(super) sums: AllocationSums,
+    pub(super) addresses: AddressBook,
     /// The jobs that need a pass.
     pub(super) marked: OrdMap<NamespacedName, EvaluationCause>,
     /// The jobs with allocations that have no node, and the least room that may help; none if only a node's change does.
@@ -221,6 +223,12 @@ impl WorkState {
         for node in records.all::<WorkNode>() {
             self.memory.sums.ports.account_node(node, true);
         }
+        for lease in records.all::<crate::AddressLease>() {
+            self.memory.addresses.account(lease, true);
+        }
+        for service in records.all::<crate::PodService>() {
+            self.memory.sums.ports.account_service(service, true);
+        }
         for version in records.all::<JobVersion>() {
             self.note_version(version);
         }
@@ -277,6 +285,9 @@ impl WorkState {
         let held_room = status_before.is_some_and(|status| !status.is_terminal());
         if status_before != Some(allocation.state.status) {
             self.count_in_summary(&allocation, status_before);
+        }
+        if held_room && allocation.state.status.is_terminal() && allocation.address.is_some() {
+            self.release_address_of(&allocation);
         }
         if held_room && !allocation.is_live() {
             self.memory.freed.insert(node);

@@ -4,6 +4,7 @@
 //! marked job. A pass reads nothing but records, so it can run at any time and any number of times, and a new leader just
 //! marks every job. Rejected: a step for each kind of event, which has to be right for every order of events.
 
+mod addresses;
 mod assignments;
 mod backups;
 mod batch_limits;
@@ -23,6 +24,7 @@ mod instances;
 mod job_pass;
 mod memory;
 mod nodes;
+mod pod_services;
 mod ports;
 mod ranking;
 mod relocation;

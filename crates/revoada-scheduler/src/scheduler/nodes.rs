@@ -79,6 +79,7 @@ impl WorkState {
         if !has_changed {
             return;
         }
+        self.update_node_addresses(id);
         if is_draining {
             self.memory.draining.insert(id);
         } else {
@@ -227,6 +228,7 @@ impl WorkState {
             }
             self.memory.draining.remove(&id);
             self.memory.volume_reports.remove(&id);
+            self.update_node_addresses(id);
             self.adopt_volumes_of_removed_nodes();
             self.memory.mark_blocked();
             self.mark_jobs_on(id, EvaluationCause::node_update(id));

@@ -8,7 +8,8 @@ use std::collections::BTreeSet;
 use imbl::{OrdMap, OrdSet};
 
 use crate::{
-    AllocatedPort, Allocation, DesiredStatus, PortProtocol, PortRequest, TaskGroup, WorkId, WorkNode, WorkState, limits,
+    AllocatedPort, Allocation, DesiredStatus, PodService, PortProtocol, PortRequest, TaskGroup, WorkId, WorkNode,
+    WorkState, limits,
 };
 
 const ALL_ADDRESSES: &str = "0.0.0.0";
@@ -69,6 +70,8 @@ pub(super) struct PortTable {
     held: OrdMap<String, OrdMap<u16, Vec<PortHolder>>>,
     /// The ports of the dynamic range on which nodes themselves listen, by a machine's address.
     of_nodes: OrdSet<(String, u16, WorkId)>,
+    /// The ports that Services open on every machine.
+    of_services: OrdSet<u16>,
 }
 
 impl PortTable {
@@ -88,14 +91,37 @@ impl PortTable {
         }
     }
 
-    /// Returns the ports of the dynamic range that the nodes of a machine have reserved.
+    /// Adds the node ports of a Service, or takes them out.
+    pub fn account_service(&mut self, service: &PodService, is_added: bool) {
+        for port in service.ports.iter().filter_map(|port| port.node_port) {
+            if is_added {
+                self.of_services.insert(port);
+            } else {
+                self.of_services.remove(&port);
+            }
+        }
+    }
+
+    pub fn is_node_port(&self, number: u16) -> bool {
+        self.of_services.contains(&number)
+    }
+
+    /// Returns true if an allocation on a machine has a port with this number.
+    pub fn is_held(&self, address: &str, number: u16) -> bool {
+        self.held
+            .get(address)
+            .is_some_and(|machine| machine.contains_key(&number))
+    }
+
+    /// Returns the ports of the dynamic range that Services and the nodes of a machine have reserved.
     fn reserved_on(&self, address: &str) -> BTreeSet<u16> {
-        if self.of_nodes.is_empty() {
+        if self.of_nodes.is_empty() && self.of_services.is_empty() {
             return BTreeSet::new();
         }
         let entries = self.of_nodes.range((address.to_owned(), 0, WorkId(0))..);
         let entries = entries.take_while(|(machine, ..)| machine == address);
-        entries.map(|(_, port, _)| *port).collect()
+        let of_services = self.of_services.range(limits::DYNAMIC_PORTS);
+        entries.map(|(_, port, _)| port).chain(of_services).copied().collect()
     }
 
     pub fn account(&mut self, address: &str, allocation: &Allocation, is_added: bool) {
@@ -128,8 +154,10 @@ impl PortTable {
     pub fn is_taken(&self, address: &str, port: &PortRequest, counts: &dyn Fn(WorkId, bool) -> bool) -> bool {
         let holders = self.held.get(address).and_then(|machine| machine.get(&port.value));
         let mut holders = holders.into_iter().flatten();
-        holders
-            .any(|holder| holder.port.collides_with(&port.on(address)) && counts(holder.allocation, holder.is_leaving))
+        self.is_node_port(port.value)
+            || holders.any(|holder| {
+                holder.port.collides_with(&port.on(address)) && counts(holder.allocation, holder.is_leaving)
+            })
     }
 
     /// Returns true if the dynamic range has room for all of `ports`.

@@ -326,7 +326,10 @@ impl NodeRanking {
     fn check_distinct(&self, at: usize) -> Result<(), NodeRejection> {
         let ranked = &self.nodes[at];
         // Each group of a system job runs on each node by definition.
-        let is_per_node = matches!(self.version.job.kind, JobType::System | JobType::Sysbatch);
+        let is_per_node = matches!(
+            self.version.job.kind_of(self.group()),
+            JobType::System | JobType::Sysbatch
+        );
         let is_beside = (self.distinct_in_group && ranked.of_group > 0) || (self.distinct_in_job && ranked.of_job > 0);
         if is_beside && !is_per_node {
             return Err(NodeRejection::DistinctHosts);

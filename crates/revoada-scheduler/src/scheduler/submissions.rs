@@ -11,7 +11,8 @@ use super::instances::NOT_NEEDED;
 use super::sanitize::bounded_text;
 use crate::{
     DesiredStatus, JobDocument, JobNamespace, JobRecord, JobRegistration, JobResource, JobSpec, JobStatus, JobType,
-    JobVersion, NamespacedName, ScalingEvent, WorkOutcome, WorkRefused, WorkState, keeps_image_volumes, limits,
+    JobVersion, NamespacedName, ScalingEvent, TaskGroup, WorkOutcome, WorkRefused, WorkState, keeps_image_volumes,
+    limits,
 };
 
 /// Returns a job with changed JSON.
@@ -54,12 +55,23 @@ fn check_update(old: &JobSpec, new: &JobSpec) -> Result<(), WorkRefused> {
         format!("cannot update {from}{word} job to being {to}{word}")
     };
     let name = |kind: JobType| format!("{kind:?}").to_lowercase();
-    let message = if old.kind != new.kind {
+    // The type of a Compose project follows from the modes of its services.
+    let is_project = |job: &JobSpec| job.is_from_compose() && matches!(job.kind, JobType::Service | JobType::System);
+    let changes_mode = |group: &&TaskGroup| {
+        let before = old.group(&group.name);
+        before.is_some_and(|before| old.kind_of(before) != new.kind_of(group))
+    };
+    let message = if old.kind != new.kind && !(is_project(old) && is_project(new)) {
         format!(
             "cannot update job from type {:?} to {:?}",
             name(old.kind),
             name(new.kind)
         )
+    } else if let Some(group) = new.task_groups.iter().find(changes_mode) {
+        return Err(WorkRefused::Invalid(format!(
+            "cannot change {:?} between global and replicated; give it another name, or purge the job first",
+            group.name
+        )));
     } else if old.periodic.is_some() != new.periodic.is_some() {
         change("periodic", old.periodic.is_some())
     } else if old.is_parameterized() != new.is_parameterized() {
@@ -111,10 +123,8 @@ impl WorkState {
         if version.job.task_groups.iter().any(reads_services) {
             self.memory.service_readers.insert(key.clone());
         }
-        if matches!(version.job.kind, JobType::System | JobType::Sysbatch)
-            && !version.stop
-            && !version.job.has_children()
-        {
+        let is_per_node = |group| matches!(version.job.kind_of(group), JobType::System | JobType::Sysbatch);
+        if version.job.task_groups.iter().any(is_per_node) && !version.stop && !version.job.has_children() {
             self.memory.system_jobs.insert(key);
         } else {
             self.memory.system_jobs.remove(&key);
@@ -367,6 +377,10 @@ impl WorkState {
             ..WorkOutcome::default()
         };
         if let Some(count) = event.count {
+            if newest.job.kind == JobType::Service && newest.job.is_per_node(group) {
+                let why = format!("cannot scale {group:?}, which is global and runs once on every node");
+                return Err(WorkRefused::Invalid(why));
+            }
             if matches!(newest.job.kind, JobType::System | JobType::Sysbatch) {
                 return Err(WorkRefused::Invalid("cannot scale jobs of type \"system\"".to_owned()));
             }

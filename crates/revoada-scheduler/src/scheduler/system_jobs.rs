@@ -79,7 +79,7 @@ impl JobPass<'_> {
             .due
             .iter()
             .any(|evaluation| evaluation.indexes.create > ended.indexes.modify);
-        let should_run = self.version.job.kind == JobType::System && !may_end(group);
+        let should_run = self.version.job.kind_of(group) == JobType::System && !may_end(group);
         let node = self.state.get::<WorkNode>(&ended.node);
         let has_node_changed = node.is_some_and(|node| node.indexes.modify > ended.indexes.modify);
         (should_run && (is_asked || has_node_changed))

@@ -222,7 +222,10 @@ impl WorkState {
             .into_iter()
             .find_map(|ActiveUser { version, position }| {
                 let (job, id) = (&version.job, &version.job.id);
-                if matches!(job.kind, JobType::System | JobType::Sysbatch) {
+                if matches!(
+                    job.kind_of(&job.task_groups[position]),
+                    JobType::System | JobType::Sysbatch
+                ) {
                     return Some(format!("the job {id:?} has this volume on every node; stop it first"));
                 }
                 (record.image.is_some() && self.image_volumes_of(job, &job.task_groups[position]).is_empty()).then(

@@ -16,6 +16,7 @@ pub fn needs_new_allocations(old: &JobSpec, new: &JobSpec, group: &str) -> bool 
         || before.spreads != after.spreads
         || before.ephemeral_disk != after.ephemeral_disk
         || before.networks != after.networks
+        || !before.connects_like(after)
         || before.volumes != after.volumes
         || before.tasks.len() != after.tasks.len()
         || !before.tasks.iter().all(is_kept)

@@ -58,7 +58,7 @@ impl WorkState {
         let binds = self
             .get::<JobRecord>(&job.key())
             .is_some_and(|record| record.binds_image_volumes);
-        if !binds || !crate::keeps_image_volumes(job, group) {
+        if !binds || job.kind_of(group) == JobType::System || !crate::keeps_image_volumes(job, group) {
             return Vec::new();
         }
         let own = self.volumes_in(&job.namespace).filter(is_active).filter(|volume| {
@@ -71,7 +71,7 @@ impl WorkState {
 impl GroupVolumes {
     pub fn new(state: &WorkState, job: &JobSpec, group: &TaskGroup) -> Self {
         let mut stranded = Vec::new();
-        if matches!(job.kind, JobType::System | JobType::Sysbatch) {
+        if matches!(job.kind_of(group), JobType::System | JobType::Sysbatch) {
             let is_gone = |node: &WorkId| {
                 state
                     .get::<WorkNode>(node)
@@ -279,10 +279,10 @@ fn about_to_exist(state: &WorkState, data: &GroupData, key: &DataClaimKey, name:
         if is_own || one.state.status.is_terminal() || without.contains(&group) || is_recorded() {
             return false;
         }
-        let job = state
-            .version_of(one)
-            .map(|version| &*version.job)
-            .filter(|job| job.kind != JobType::System);
+        let job = state.version_of(one).map(|version| &*version.job).filter(|job| {
+            job.group(&one.group)
+                .is_some_and(|group| job.kind_of(group) != JobType::System)
+        });
         let mounts = job
             .and_then(|job| job.group(&one.group))
             .is_some_and(|group| volumes_of(group, one.index).contains(&entry));

@@ -160,7 +160,10 @@ impl WorkState {
             }
             _ => return,
         }
-        if record.status == VolumeStatus::Active && version.job.kind == JobType::Service {
+        let is_replicated = |owner: &crate::ImageVolumeOwner| {
+            version.job.kind == JobType::Service && !version.job.is_per_node(&owner.group)
+        };
+        if record.status == VolumeStatus::Active && record.image.as_ref().is_some_and(is_replicated) {
             self.release_former_image_volumes(&record);
         }
         self.put(record);
@@ -278,7 +281,7 @@ impl WorkState {
     fn with_origin(&self, mut found: VolumeRecord, node: &WorkNode, groups: &[GroupMounts<'_>]) -> VolumeRecord {
         let global = groups
             .iter()
-            .find(|group| group.job.kind == JobType::System && group.uses(&found));
+            .find(|group| group.job.kind_of(group.group) == JobType::System && group.uses(&found));
         let is_current = if let Some(claim) = self.claims_on(&found).first() {
             found.job.clone_from(&claim.key.job.name);
             true
@@ -318,7 +321,9 @@ impl WorkState {
                     continue;
                 }
                 let own = self.allocations_of_job(&key).filter(|one| {
-                    job.kind == JobType::Service && (&one.group, one.index) == (&group.name, index) && has_started(one)
+                    job.kind_of(group) == JobType::Service
+                        && (&one.group, one.index) == (&group.name, index)
+                        && has_started(one)
                 });
                 possible.push(PossibleOwner {
                     job: job.id.clone(),

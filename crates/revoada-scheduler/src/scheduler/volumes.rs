@@ -171,7 +171,7 @@ impl WorkState {
     fn users_among(&self, groups: &[GroupMounts<'_>], volume: &VolumeRecord) -> Vec<VolumeUser> {
         // A global service comes back to each of its nodes, whatever was released.
         let returns = |group: &GroupMounts<'_>| {
-            group.job.kind == JobType::System && self.get::<WorkNode>(&volume.key.node).is_some()
+            group.job.kind_of(group.group) == JobType::System && self.get::<WorkNode>(&volume.key.node).is_some()
         };
         let users = groups
             .iter()

@@ -20,7 +20,7 @@ fn a_grpc_probe_and_a_pre_stop_hook_need_no_host_access() {
     let check = &task.services[0].checks[0];
     assert_eq!(
         [&check.kind, &check.port_label, &check.grpc_service],
-        ["grpc", "p9000", "shop"]
+        ["grpc", "9000", "shop"]
     );
     assert_eq!(
         task.config["pod"][0]["pre_stop"],
@@ -119,6 +119,30 @@ fn what_older_nodes_would_misread_waits_for_the_end_of_the_upgrade() {
     }
     translate_with(&pod(&affinity(term), ""), PodSupport::BeforeUpgrade).unwrap();
     assert!(!PodSupport::at(FeatureLevel::CONTENT).runs_kind("batch/v1", "Job"));
+}
+
+#[test]
+fn only_a_host_port_opens_a_port_and_a_probe_reaches_no_port_of_the_host() {
+    let container = "ports: [{containerPort: 5432}, {containerPort: 81, hostIP: 0.0.0.0}, {containerPort: 80, hostPort: 8080}], \
+        readinessProbe: {httpGet: {port: 22}}";
+    let opened = |support| {
+        let job = translate_with(&pod("", container), support).unwrap().job;
+        let network = &admit_job(job, TARGET).unwrap().job.task_groups[0].networks[0].clone();
+        Vec::from_iter(
+            network
+                .reserved_ports
+                .iter()
+                .chain(&network.dynamic_ports)
+                .map(|port| port.to),
+        )
+    };
+    assert_eq!(opened(PodSupport::Full), [80]);
+    assert_eq!(opened(PodSupport::BeforeUpgrade), [80, 22, 81, 5_432]);
+
+    let mut job = translate(&pod("", container)).unwrap().job;
+    assert_eq!(host_options(&admit_job(job.clone(), TARGET).unwrap().job), [""; 0]);
+    job["TaskGroups"][0]["Networks"][0]["Mode"] = "host".into();
+    assert_eq!(host_options(&admit_job(job, TARGET).unwrap().job).len(), 1);
 }
 
 #[test]

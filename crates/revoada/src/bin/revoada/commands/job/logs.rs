@@ -76,10 +76,17 @@ pub async fn run(context: &CommandContext, chosen: &ChosenTasks<'_>, arguments: 
         "system" | "sysbatch" => 2,
         _ => group.count,
     };
+    // A global service beside replicated ones has a count of 1.
+    let has_several = chosen
+        .allocations(&first.body)
+        .iter()
+        .filter(|one| one.is_desired() && !chosen.tasks_in(one).is_empty())
+        .count()
+        > 1;
     let session = LogSession {
         context,
         chosen,
-        has_prefixes: chosen.declared().map(|task| copies(task.group)).sum::<u64>() > 1,
+        has_prefixes: has_several || chosen.declared().map(|task| copies(task.group)).sum::<u64>() > 1,
         is_terminal: io::stdout().is_terminal(),
         live: RefCell::default(),
     };

@@ -15,6 +15,7 @@ pub mod input;
 pub mod job_variables;
 mod log_text;
 pub mod logs;
+mod network_notes;
 mod older_leader;
 pub mod one_off;
 mod placement;

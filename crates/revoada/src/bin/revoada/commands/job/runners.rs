@@ -82,6 +82,11 @@ impl WorkRunners {
         matches!(self.face, FaceKind::Nomad)
     }
 
+    /// Returns the features of Pods that its nodes have.
+    pub const fn pod_support(self) -> PodSupport {
+        self.pods
+    }
+
     /// Returns true if the cluster runs Kubernetes, or stores its resources in one.
     pub const fn has_kubernetes(self) -> bool {
         matches!(self.face, FaceKind::Kubernetes) || self.is_kubernetes_bridge

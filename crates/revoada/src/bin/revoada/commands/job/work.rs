@@ -9,6 +9,7 @@ use revoada_jobspec::PodJob;
 
 use super::compose_cluster;
 use super::input::{PreparedJob, is_job_file, prepare_job_file};
+use super::network_notes::{self, is_networking};
 use super::runners::{WorkRunners, is_work};
 use crate::commands::apply::ApplyArguments;
 use crate::commands::files::{ComposeInputFile, InputDocuments};
@@ -52,7 +53,7 @@ impl AppliedWork {
             context.out.warn(&printable(&warning));
         }
         let mut work = Self::default();
-        if compose.is_empty() && !resources.iter().any(is_work) {
+        if compose.is_empty() && !resources.iter().any(|one| is_work(one) || is_networking(one)) {
             work.steps.push(ApplyStep::Resources(resources));
             return Ok(work);
         }
@@ -74,6 +75,11 @@ impl AppliedWork {
                 note(printable(&format!("warning: {}: {warning}", pod.reference)));
             }
             work.has_pods = true;
+        }
+        for resource in resources.iter().filter(|_| runners.has_jobs()) {
+            for warning in network_notes::warnings(resource, runners.pod_support()) {
+                note(printable(&format!("warning: {}: {warning}", resource.reference)));
+            }
         }
         let mut projects = compose.iter().peekable();
         // The end is a position too.

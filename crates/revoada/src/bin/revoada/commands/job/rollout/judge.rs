@@ -280,8 +280,8 @@ impl RolloutJudge {
             .wanted()
             .filter(|one| one.job_version != self.version && !one.has_ended());
         let outdated = outdated.count() as u64;
-        let is_global = matches!(self.job.kind, JobType::System | JobType::Sysbatch);
         let is_complete = |group: &TaskGroup| {
+            let is_global = self.job.is_per_node(&group.name);
             let wanted = if is_global { group.count.min(1) } else { group.count };
             healthy.iter().filter(|one| one.task_group == group.name).count() >= wanted as usize
         };

@@ -1,0 +1,236 @@
+//! Derives the view of the whole cluster from the records that a commit has changed.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::{
+    AddressLease, AddressOwner, EndpointPhase, NAMESPACE_NETWORK, NetworkAttachment, NetworkEndpoint, NetworkService,
+    NetworkView, PodService, ServiceKey, ServiceMembership, is_host_name,
+};
+use crate::{
+    Allocation, ClientStatus, DesiredStatus, JobRecord, JobSpec, JobStatus, NamespacedName, TaskGroup, WorkId,
+    WorkState,
+};
+
+fn phase_of(allocation: &Allocation) -> EndpointPhase {
+    match (allocation.desired, allocation.state.status) {
+        (DesiredStatus::Stop, _) => EndpointPhase::Stopping,
+        (_, ClientStatus::Running) if allocation.state.ready => EndpointPhase::Ready,
+        (_, ClientStatus::Running) => EndpointPhase::Unready,
+        _ => EndpointPhase::Pending,
+    }
+}
+
+/// Returns the host name of a Pod.
+fn hostname_of(allocation: &Allocation, group: &TaskGroup) -> Option<String> {
+    let name = (group.networks.first()?.hostname)
+        .replace("${NOMAD_ALLOC_INDEX}", &allocation.index.to_string())
+        .replace("${NOMAD_SHORT_ALLOC_ID}", &allocation.id.short());
+    is_host_name(&name).then(|| name.to_ascii_lowercase())
+}
+
+/// Returns the names that Docker Compose gives a container: its own name, and its default host name.
+fn container_names(allocation: &Allocation, job: &JobSpec) -> Vec<String> {
+    if !job.is_from_compose() {
+        return Vec::new();
+    }
+    let name = format!("{}-{}-{}", job.id, allocation.group, allocation.index + 1);
+    let names = [name.to_ascii_lowercase(), allocation.id.short()].into_iter();
+    names.filter(|name| is_host_name(name)).collect()
+}
+
+impl WorkState {
+    /// Returns the groups of a job that have names, without their addresses.
+    pub(crate) fn services_of_job(&self, key: &NamespacedName) -> Vec<NetworkService> {
+        let is_alive = self
+            .get::<JobRecord>(key)
+            .is_some_and(|job| job.status != JobStatus::Dead);
+        let Some(version) = self
+            .newest_version(key)
+            .filter(|one| is_alive && !one.job.has_children())
+        else {
+            return Vec::new();
+        };
+        let service_of = |group: &TaskGroup| {
+            let networks = version.job.networks_of(group);
+            let has_names = networks.iter().any(|network| !network.aliases.is_empty());
+            has_names.then(|| NetworkService {
+                key: ServiceKey::of_group(key, &group.name),
+                networks,
+                is_headless: group.connectivity.as_ref().is_some_and(|stated| stated.headless),
+                reports_ports: version.job.is_from_compose(),
+                ..NetworkService::default()
+            })
+        };
+        version.job.task_groups.iter().filter_map(service_of).collect()
+    }
+
+    fn memberships_of(&self, allocation: &Allocation, group: &TaskGroup) -> Vec<ServiceMembership> {
+        let Some(pod) = self.pod_identity_of(allocation) else {
+            return vec![ServiceMembership {
+                service: ServiceKey::of_group(&allocation.job, &allocation.group),
+                ..ServiceMembership::default()
+            }];
+        };
+        let membership = |service: &PodService| ServiceMembership {
+            service: ServiceKey::of_pods(&service.key),
+            targets: service.ports.iter().map(|port| port.target_in(pod)).collect(),
+            hostname: hostname_of(allocation, group)
+                .filter(|_| pod.subdomain == service.key.name)
+                .unwrap_or_default(),
+        };
+        let services = self.pod_services_in(&allocation.job.namespace);
+        services.filter(|one| one.selects(pod)).map(membership).collect()
+    }
+
+    /// Returns the endpoint of an allocation. That of a purged job stays in its `former` networks until it has stopped.
+    fn endpoint_of(&self, id: WorkId, former: Option<&NetworkEndpoint>) -> Option<NetworkEndpoint> {
+        let allocation = self
+            .get::<Allocation>(&id)
+            .filter(|one| !one.state.status.is_terminal())?;
+        let mut endpoint = NetworkEndpoint {
+            allocation: id,
+            node: allocation.node,
+            job: allocation.job.clone(),
+            address: allocation.address,
+            phase: phase_of(allocation),
+            ..NetworkEndpoint::default()
+        };
+        let Some(version) = self.version_of(allocation) else {
+            endpoint.networks = former.map(|former| former.networks.clone()).unwrap_or_default();
+            return (former.is_some() || endpoint.address.is_some()).then_some(endpoint);
+        };
+        let group = version.job.group(&allocation.group)?;
+        let networks = version.job.networks_of(group);
+        (!networks.is_empty()).then(|| NetworkEndpoint {
+            networks: networks.into_iter().map(|network| network.name).collect(),
+            names: container_names(allocation, &version.job),
+            services: self.memberships_of(allocation, group),
+            listening: allocation.state.listening.clone(),
+            ..endpoint
+        })
+    }
+
+    fn with_address(&self, service: NetworkService) -> Arc<NetworkService> {
+        Arc::new(NetworkService {
+            address: self.address_of(&AddressOwner::Service(service.key.clone())),
+            ..service
+        })
+    }
+}
+
+impl From<&PodService> for NetworkService {
+    fn from(service: &PodService) -> Self {
+        Self {
+            key: ServiceKey::of_pods(&service.key),
+            address: None,
+            networks: vec![NetworkAttachment {
+                name: NAMESPACE_NETWORK.to_owned(),
+                aliases: vec![service.key.name.clone()],
+                internal: false,
+            }],
+            is_headless: service.is_headless,
+            includes_unready: service.includes_unready,
+            reports_ports: false,
+            ports: service.ports.clone(),
+        }
+    }
+}
+
+/// The parts of a view that a commit may have changed.
+#[derive(Default)]
+struct StaleParts {
+    allocations: BTreeSet<WorkId>,
+    jobs: BTreeSet<NamespacedName>,
+    pod_services: BTreeSet<NamespacedName>,
+    gateways: BTreeSet<WorkId>,
+}
+
+impl StaleParts {
+    fn between(older: &WorkState, newer: &WorkState, view: &NetworkView) -> Self {
+        let mut stale = Self::default();
+        let allocations = newer.changes_since::<Allocation>(older).into_iter();
+        (stale.allocations).extend(allocations.filter_map(|change| Some(change.after.or(change.before)?.id)));
+        for change in newer.changes_since::<JobRecord>(older) {
+            let relevant = |job: &Arc<JobRecord>| (job.indexes.create, job.version, job.status, job.resource.clone());
+            if let Some(job) = change.after.or(change.before)
+                && change.before.map(relevant) != change.after.map(relevant)
+            {
+                stale.jobs.insert(job.key.clone());
+                stale
+                    .allocations
+                    .extend(newer.allocations_of_job(&job.key).map(|one| one.id));
+            }
+        }
+        let mut namespaces = BTreeSet::new();
+        for change in newer.changes_since::<PodService>(older) {
+            if let Some(service) = change.after.or(change.before) {
+                stale.pod_services.insert(service.key.clone());
+                namespaces.insert(&service.key.namespace);
+            }
+        }
+        for namespace in namespaces {
+            let pods = view.endpoints_in(&NamespacedName::new(namespace, NAMESPACE_NETWORK));
+            stale.allocations.extend(pods.map(|pod| pod.allocation));
+        }
+        let leases = newer.changes_since::<AddressLease>(older).into_iter();
+        for lease in leases.flat_map(|change| change.before.into_iter().chain(change.after)) {
+            match &lease.owner {
+                AddressOwner::Allocation(_) => false,
+                AddressOwner::Gateway(node) => stale.gateways.insert(*node),
+                AddressOwner::Service(key) if key.job.is_empty() => {
+                    (stale.pod_services).insert(NamespacedName::new(&key.namespace, &key.name))
+                }
+                AddressOwner::Service(key) => stale.jobs.insert(NamespacedName::new(&key.namespace, &key.job)),
+            };
+        }
+        stale
+    }
+}
+
+impl NetworkView {
+    /// Returns the view of a whole cluster.
+    pub fn of_cluster(state: &WorkState) -> Self {
+        let mut view = Self::default();
+        view.follow(&WorkState::default(), state);
+        view
+    }
+
+    /// Turns the whole view of one state into that of a newer one. Returns true if that differs.
+    pub fn follow(&mut self, older: &WorkState, newer: &WorkState) -> bool {
+        let Some(range) = newer.network_range() else {
+            return false;
+        };
+        let before = self.clone();
+        let stale = match self.range() {
+            Some(_) => StaleParts::between(older, newer, self),
+            None => StaleParts::between(&WorkState::default(), newer, self),
+        };
+        self.set_range(range);
+        for node in stale.gateways {
+            self.set_gateway(node, newer.address_of(&AddressOwner::Gateway(node)));
+        }
+        for id in stale.allocations {
+            let endpoint = newer.endpoint_of(id, self.endpoint(id).map(|former| &**former));
+            self.set_endpoint(id, endpoint.map(Arc::new));
+        }
+        for key in stale.pod_services {
+            let service = newer.get::<PodService>(&key);
+            let service = service.map(|service| newer.with_address((&**service).into()));
+            self.set_service(&ServiceKey::of_pods(&key), service);
+        }
+        for job in stale.jobs {
+            let known = self
+                .services
+                .range(ServiceKey::of_group(&job, "")..)
+                .map(|(key, _)| key);
+            let mut removed: BTreeSet<ServiceKey> = known.take_while(|key| key.is_of_job(&job)).cloned().collect();
+            for service in newer.services_of_job(&job) {
+                removed.remove(&service.key);
+                self.set_service(&service.key.clone(), Some(newer.with_address(service)));
+            }
+            removed.iter().for_each(|key| self.set_service(key, None));
+        }
+        *self != before
+    }
+}
