@@ -107,13 +107,14 @@ impl NodeAgent {
         let assignment = watch::Sender::default();
         let containers = ContainerDrivers::new(Arc::clone(&settings));
         let volumes = NodeVolumes::new(&settings, &containers, assignment.subscribe());
-        let own_hooks: [Arc<dyn AllocationHook>; _] = [
-            Arc::new(NetworkHook::new(&containers, assignment.subscribe())),
-            Arc::new(VolumeHook(Arc::clone(&volumes))),
-        ];
+        let network_hook = NetworkHook::new(&containers, assignment.subscribe(), network.subscribe());
+        let gateway = network_hook.gateway();
+        let own_hooks: [Arc<dyn AllocationHook>; _] =
+            [Arc::new(network_hook), Arc::new(VolumeHook(Arc::clone(&volumes)))];
         let shared = Arc::new(AgentShared {
             containers,
             volumes,
+            gateway,
             pauses: Default::default(),
             hooks: HookList(own_hooks.into_iter().chain(hooks).collect()),
             settings,
@@ -161,6 +162,12 @@ impl NodeAgent {
         let (shared, private) = (Arc::clone(&agent.shared), Arc::clone(&agent.private));
         agent.spawn(Box::pin(async move {
             shared.detached.run_until_cancelled(private.usage.keep(&shared)).await;
+        }));
+        let shared = Arc::clone(&agent.shared);
+        agent.spawn(Box::pin(async move {
+            let keep_gateway = shared.gateway.keep(shared.network.subscribe());
+            let keep = futures::future::join(network::switch_feed::feed_switch(&shared), keep_gateway);
+            shared.detached.run_until_cancelled(keep).await;
         }));
         for (id, stored) in stored {
             match stored.and_then(|stored| AllocationRunner::new(&agent.shared, stored)) {
@@ -365,6 +372,8 @@ impl NodeAgent {
             runner.publish();
         }
         self.detach().await;
+        let folder = self.shared.settings.folder.clone();
+        task::blocking(move || network::lender::stop(&folder)).await;
     }
 
     pub(crate) fn usage(&self) -> &NodeUsage {

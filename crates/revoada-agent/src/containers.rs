@@ -76,7 +76,7 @@ const ENGINE_RETRY: Backoff = Backoff::new(Duration::from_millis(250), Duration:
 
 /// The drivers `docker` and `podman` of a node.
 pub(crate) struct ContainerDrivers {
-    settings: Arc<AgentSettings>,
+    pub settings: Arc<AgentSettings>,
     /// The environment of the engine's command.
     env: StringMap,
     /// The first engine that answers stays, because it has the containers.
@@ -165,6 +165,11 @@ impl ContainerDrivers {
         let has_hung = engine.has_hung.swap(false, Ordering::Relaxed);
         let late = || format!("{} timed out", engine.program.display());
         answer.err().map(|error| error.message).or_else(|| has_hung.then(late))
+    }
+
+    /// Returns true if an engine has answered that runs as root.
+    pub fn has_root_engine(&self) -> bool {
+        self.engine.get().is_some_and(|engine| !engine.is_rootless)
     }
 
     /// Returns true if this agent has had containers, in an engine that has not answered since its start.
@@ -258,9 +263,9 @@ impl ContainerDrivers {
                 "The image keeps data in {kept:?}, in volumes on this node; `revoada volume list` shows them"
             ));
         }
-        let hosts = match &resources.network {
-            Some(network) if arguments::joins_group(task).map_err(invalid)? => Some(network.join(task).await?),
-            _ => None,
+        let files = match &resources.network {
+            Some(network) if arguments::joins_group(task).map_err(invalid)? => network.join(task).await?,
+            _ => Vec::new(),
         };
         let mut volumes = BTreeMap::new();
         if let Some(provider) = &resources.volumes {
@@ -279,7 +284,7 @@ impl ContainerDrivers {
         }
         let (own_engine, own_task, image_id) = (Arc::clone(&engine), task.clone(), image.id.clone());
         let command = blocking(move || {
-            mounts::add_flags(&own_task, own_engine.is_podman, hosts, &volumes, &mut flags).map_err(invalid)?;
+            mounts::add_flags(&own_task, own_engine.is_podman, files, &volumes, &mut flags).map_err(invalid)?;
             creation(&own_engine, &own_task, flags, variables, &image_id)
         })
         .await?;

@@ -93,14 +93,22 @@ pub(crate) struct AllocationResources {
     pub volumes: Option<Arc<dyn VolumeProvider>>,
 }
 
+/// A file that the agent writes for a container in a shared network.
+pub(crate) struct NetworkFile {
+    /// Its path on the machine.
+    pub source: PathBuf,
+    /// Its path in the container, such as `/etc/hosts`.
+    pub target: &'static str,
+}
+
 /// The network that the containers of an allocation share.
 #[async_trait]
 pub(crate) trait GroupNetwork: Send + Sync {
-    /// Prepares it for one start of a task, and returns the task's hosts file. All names work from the task's first
-    /// instruction on.
-    async fn join(&self, task: &TaskContext) -> Result<PathBuf, TaskSetupError>;
+    /// Prepares it for one start of a task, and returns the files that the task mounts. All names work from the
+    /// task's first instruction on.
+    async fn join(&self, task: &TaskContext) -> Result<Vec<NetworkFile>, TaskSetupError>;
 
-    /// Keeps the way to the job's other groups, and publishes the ports on which the allocation listens. Runs until it is
+    /// Keeps its names and services current, and publishes the ports on which the allocation listens. Runs until it is
     /// dropped.
     async fn keep(&self, of: &AllocationContext, listening: &watch::Sender<Vec<u16>>);
 }

@@ -1,15 +1,17 @@
-//! Detects the drivers that depend on the machine: `exec` once, and the container engine again and again.
+//! Detects the drivers that depend on the machine: `exec` once, and the container engine and TUN devices again and again.
 
 use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
 use revoada_net::task;
+use revoada_scheduler::NodeFingerprint;
 use tokio::sync::oneshot;
 
 use crate::allocation::AgentShared;
 use crate::fingerprint::add_driver;
 use crate::folders;
+use crate::hooks::network::tun_detection;
 use crate::settings::AgentSettings;
 
 /// Time for which the start of an agent waits for the detection of its drivers, which then goes on beside it.
@@ -49,8 +51,12 @@ pub(crate) async fn run(agent: Arc<AgentShared>, detected: oneshot::Sender<()>) 
     };
     let check_engine = || async {
         let engine = Box::pin(agent.containers.fingerprint()).await;
+        let engine_is_root = agent.containers.has_root_engine();
+        let has_tun = task::blocking(move || tun_detection::has_tun(engine_is_root)).await;
         agent.fingerprint.send_if_modified(|fingerprint| {
             let before = fingerprint.clone();
+            let attributes = &mut fingerprint.attributes;
+            attributes.insert(NodeFingerprint::TUN.to_owned(), has_tun.to_string());
             fingerprint
                 .drivers
                 .retain(|name, _| !matches!(name.as_str(), "docker" | "podman"));

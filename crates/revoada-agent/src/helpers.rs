@@ -18,6 +18,7 @@ pub fn helper_main(arguments: &[OsString]) -> ExitCode {
     let (name, rest) = arguments.split_first().unzip();
     let result = match (name.and_then(|name| name.to_str()), rest.unwrap_or_default()) {
         (Some("network"), rest) => return network::holder_main(rest),
+        (Some("gateway"), [folder]) => network::lender::lender_main(folder.as_ref()),
         (Some("hosts"), []) => writeln!(io::stdout(), "{}", network::holder::describe()),
         (Some("detached"), [program, rest @ ..]) => {
             cgroups::leave_service();
@@ -65,6 +66,7 @@ pub fn helper_main(arguments: &[OsString]) -> ExitCode {
 pub fn kill_tasks(folder: &Path, gently: bool) -> io::Result<usize> {
     let count = halt::halt(folder, &folders::allocation_ids(folder), gently);
     let switch = revoada_switch::end_switch(&folder.join(revoada_switch::FOLDER_NAME));
+    network::lender::stop(folder);
     containers::remove_all(folder).and(switch).and(count)
 }
 

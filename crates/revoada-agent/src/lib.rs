@@ -59,6 +59,7 @@ pub use backup::messages::{
 };
 pub use duplex::body_of;
 pub use helpers::{delete_volumes, helper_main, kill_tasks};
+pub use hooks::network::gateway::{INGRESS_LENDER_SOCKET, INGRESS_RELAY_SOCKET};
 pub use hooks::{AllocationHook, HookError, HookedAllocation};
 pub use preflight::refusals_of_nodes;
 pub use settings::{AgentSettings, LoopbackRegistry, NodeAddress, PeerDialer};

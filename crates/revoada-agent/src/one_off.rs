@@ -194,6 +194,7 @@ impl<'a> OneOffTask<'a> {
         let hooks = HookList(vec![Arc::new(NetworkHook::new(
             containers,
             self.assignment.subscribe(),
+            self.agent.network.subscribe(),
         ))]);
         let prepared = hooks.prepare(&task.of, progress).await;
         let mut resources = prepared.map_err(|error| ErrorChain(&error).to_string())?;

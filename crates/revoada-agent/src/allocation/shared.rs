@@ -13,6 +13,7 @@ use crate::checks::PauseGate;
 use crate::containers::ContainerDrivers;
 use crate::driver::TaskDriver;
 use crate::hooks::HookList;
+use crate::hooks::network::gateway::NodeGateway;
 use crate::hooks::volumes::NodeVolumes;
 use crate::processes::ProcessDriver;
 use crate::settings::AgentSettings;
@@ -35,6 +36,8 @@ pub(crate) struct AgentShared {
     pub volumes: Arc<NodeVolumes>,
     /// The pauses of its containers for backups.
     pub pauses: PauseGate,
+    /// The way from the node to all allocations.
+    pub gateway: NodeGateway,
     /// Its hooks.
     pub hooks: HookList,
     /// Its runners. Nobody takes this lock while looking at a runner's board.

@@ -19,7 +19,7 @@ use super::arguments::{EngineFlags, submitted};
 use super::options::ContainerOptions;
 use super::subpaths::{self, OpenedSubpath};
 use super::volume_files::VolumeContent;
-use crate::driver::WantedVolume;
+use crate::driver::{NetworkFile, WantedVolume};
 use crate::task::TaskContext;
 
 /// The most mounts that a task may ask for.
@@ -400,12 +400,12 @@ fn resolve_beneath(task: &TaskContext, path: &Path, root: &Path, creates: bool, 
     }
 }
 
-/// Adds the flags of a task's mounts, and creates missing sources. `hosts` is its hosts file, if the agent writes that, and
+/// Adds the flags of a task's mounts, and creates missing sources. `files` are those of its shared network, and
 /// `volumes` has the engine's names of its volumes. It blocks.
 pub(super) fn add_flags(
     task: &TaskContext,
     is_podman: bool,
-    hosts: Option<PathBuf>,
+    files: Vec<NetworkFile>,
     volumes: &BTreeMap<WantedVolume, String>,
     flags: &mut EngineFlags,
 ) -> Result<(), String> {
@@ -415,10 +415,12 @@ pub(super) fn add_flags(
         }
     }
     let mut mounts = all_mounts(task)?;
-    if let Some(hosts) = hosts.filter(|_| !mounts.iter().any(|mount| mount.target == "/etc/hosts")) {
-        let mut mount = ContainerMount::new(MountSource::Machine(hosts), "/etc/hosts", false);
-        mount.options.push("z".to_owned());
-        mounts.push(mount);
+    for NetworkFile { source, target } in files {
+        if !mounts.iter().any(|mount| mount.target == target) {
+            let mut mount = ContainerMount::new(MountSource::Machine(source), target, false);
+            mount.options.push("z".to_owned());
+            mounts.push(mount);
+        }
     }
     for (index, mut mount) in mounts.into_iter().enumerate() {
         if is_podman && mount.source == MountSource::Memory {

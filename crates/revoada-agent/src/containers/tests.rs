@@ -21,7 +21,7 @@ use super::images::ImageName;
 use super::*;
 use crate::hooks::HookList;
 use crate::hooks::network::names::GroupDirectory;
-use crate::hooks::network::nftables::PeerVerdict;
+use crate::hooks::network::peer_rules::PeerVerdict;
 use crate::hooks::network::{self, NetworkHook, holder};
 use crate::hooks::volumes::{self, NodeVolumes, VolumeHook};
 use crate::settings::PeerDialer;
@@ -99,7 +99,7 @@ impl TestMachine {
         let volumes = NodeVolumes::new(&drivers.settings, &drivers, receiver.clone());
         Self {
             hooks: HookList(vec![
-                Arc::new(NetworkHook::new(&drivers, receiver)),
+                Arc::new(NetworkHook::new(&drivers, receiver, watch::channel(Arc::default()).1)),
                 Arc::new(VolumeHook(Arc::clone(&volumes))),
             ]),
             volumes,
@@ -650,10 +650,4 @@ fn listeners_on_the_loopback_address_are_not_offered_to_other_groups() {
     let is_offered = |address: &str| holder::is_reachable(&address.parse().unwrap());
     assert_eq!(["0.0.0.0:80", "[::]:80", "127.77.1.2:80"].map(is_offered), [true; 3]);
     assert_eq!(["127.0.0.1:80", "127.77.0.1:4", "[::1]:80"].map(is_offered), [false; 3]);
-}
-
-#[test]
-fn a_holder_of_an_earlier_version_understands_the_request_that_keeps_it_alive() {
-    let request = serde_json::to_string(&holder::HolderRequest::KeepAlive(true)).unwrap();
-    assert_eq!(request, r#"{"Attend":true}"#);
 }

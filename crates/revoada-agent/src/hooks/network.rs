@@ -3,17 +3,44 @@
 //! One more container holds it and publishes the group's ports, so that each task can restart without a new address. That
 //! container has no image to download: it runs this program, with the machine's libraries mounted read-only. Rejected: podman's
 //! pods, which Docker does not have.
+//!
+//! The holder also has the allocation's TUN device, its name server, its firewall and the rules of its services. The agent only
+//! tells it their contents.
 
-mod forward;
+// In the holder's process.
+mod balancer;
+mod conntrack;
+mod dns;
+mod dns_server;
+mod firewall;
 pub(crate) mod holder;
-mod listeners;
-pub(crate) mod names;
-pub(crate) mod nftables;
+#[expect(unsafe_code, reason = "ioctl has no safe form")]
+mod interface;
+mod netlink;
+mod nftables;
+pub(crate) mod peer_rules;
+mod resolver_file;
+mod sockets;
+mod stack;
+mod tables;
 
-use std::collections::BTreeMap;
+// In the gateway's process.
+pub(crate) mod lender;
+
+// In the node's process.
+mod forward;
+pub(crate) mod gateway;
+pub(crate) mod names;
+mod service_rules;
+pub(crate) mod switch_feed;
+mod task_files;
+pub(crate) mod tun_detection;
+mod view_follower;
+
 use std::ffi::OsString;
 use std::fs::Permissions;
 use std::io;
+use std::net::Ipv4Addr;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -21,37 +48,32 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use parking_lot::Mutex;
+use revoada_core::error::ErrorChain;
 use revoada_net::backoff::Backoff;
 use revoada_net::byte_stream::ByteStream;
-use revoada_scheduler::{NodeAssignment, WorkId};
+use revoada_scheduler::{NetworkView, NodeAssignment};
 use tokio::sync::watch;
 
-use self::forward::{PeerConnections, PeerRoutes};
-use self::holder::{HolderAnswer, HolderRequest};
+use self::forward::{PeerConnections, PeerRoutes, ProxyDirectory};
+use self::gateway::NodeGateway;
+use self::holder::{DEVICE_SOCKET_FILE, HolderAnswer, HolderRequest};
 use self::names::GroupDirectory;
-use self::nftables::PeerRule;
+use self::peer_rules::PeerRule;
+use self::view_follower::ViewFollower;
 use super::{AllocationHook, HookError, HookedAllocation};
-use crate::containers::arguments::{self, EngineFlags, HOST_GATEWAY};
+use crate::containers::arguments::{self, EngineFlags};
 use crate::containers::engine::{CHANGE_TIME, EngineClient, QUESTION_TIME};
 use crate::containers::options::ContainerOptions;
 use crate::containers::own_program::{self, EMPTY_IMAGE};
-use crate::containers::{
-    self, ContainerDrivers, blocking, host_gateway, identity, images, invalid, podman, recoverable, unwritable,
-};
-use crate::driver::{CommandLine, GroupNetwork, TaskSetupError};
+use crate::containers::{self, ContainerDrivers, blocking, identity, images, invalid, podman, recoverable, unwritable};
+use crate::driver::{CommandLine, GroupNetwork, NetworkFile, TaskSetupError};
+use crate::settings::AgentSettings;
 use crate::task::{AllocationContext, TaskContext};
 
 /// The folder with the holder's socket, in its container.
 const SOCKET_FOLDER: &str = "/run/revoada";
 /// The name of that socket.
 const SOCKET_FILE: &str = "socket";
-/// The name of a task's hosts file, among the agent's files about it.
-const HOSTS_FILE: &str = "hosts";
-/// The name of the file with the lines of that which never change.
-const FIXED_HOSTS_FILE: &str = "hosts.fixed";
-/// The line of a hosts file after which the groups' names stand. They win over the machine's names, which podman copies.
-const MARK: &str = "# The groups of the job, and the engine's own names\n";
 /// Time before the agent asks a holder again that gave no answer.
 const RETRY_TIME: Duration = Duration::from_secs(1);
 
@@ -65,24 +87,46 @@ pub(crate) async fn connect(of: &AllocationContext, port: u16) -> io::Result<Box
     forward::connect_inside(&socket_of(of), port).await
 }
 
+/// Connects the device that is lent on a socket to the node's switch. After a failure, the switch keeps trying.
+async fn attach(settings: &AgentSettings, address: Ipv4Addr, socket: &Path) {
+    if let Some(switch) = &settings.switch
+        && let Err(error) = switch.attach(address, socket).await
+    {
+        tracing::warn!(%address, error = %ErrorChain(&error), "an address is not connected to the switch yet");
+    }
+}
+
 /// The hook that gives the containers of an allocation one network. The holder starts with the first task that joins,
 /// because it has that task's settings.
 pub(crate) struct NetworkHook {
     /// The way to the container engine.
     containers: Arc<ContainerDrivers>,
     assignment: watch::Receiver<Arc<NodeAssignment>>,
-    /// The sockets of the holders on this node, by allocation.
-    holders: Arc<Mutex<BTreeMap<WorkId, PathBuf>>>,
+    view: watch::Receiver<Arc<NetworkView>>,
+    routes: PeerRoutes,
 }
 
 impl NetworkHook {
     /// Makes it, without asking the engine.
-    pub fn new(containers: &Arc<ContainerDrivers>, assignment: watch::Receiver<Arc<NodeAssignment>>) -> Self {
+    pub fn new(
+        containers: &Arc<ContainerDrivers>,
+        assignment: watch::Receiver<Arc<NodeAssignment>>,
+        view: watch::Receiver<Arc<NetworkView>>,
+    ) -> Self {
         Self {
             containers: Arc::clone(containers),
             assignment,
-            holders: Arc::default(),
+            view,
+            routes: PeerRoutes {
+                holders: Arc::default(),
+                dialer: Arc::clone(&containers.settings.peers),
+            },
         }
+    }
+
+    /// Returns the node's way to the allocations of this hook, and to those of other nodes.
+    pub fn gateway(&self) -> NodeGateway {
+        NodeGateway::new(Arc::clone(&self.containers.settings), self.routes.clone())
     }
 }
 
@@ -95,18 +139,16 @@ impl AllocationHook for NetworkHook {
     async fn prepare(&self, allocation: &HookedAllocation<'_>) -> Result<(), HookError> {
         let of = allocation.context;
         if of.shares_network() {
-            self.holders.lock().insert(of.allocation.id, socket_of(of));
+            self.routes.holders.lock().insert(of.allocation.id, socket_of(of));
             allocation.resources.lock().network = Some(Arc::new(SharedNetwork {
                 socket: socket_of(of),
                 containers: Arc::clone(&self.containers),
                 assignment: self.assignment.clone(),
-                routes: PeerRoutes {
-                    holders: Arc::clone(&self.holders),
-                    dialer: Arc::clone(&of.settings.peers),
-                },
+                view: self.view.clone(),
+                routes: self.routes.clone(),
                 applied: tokio::sync::Mutex::default(),
                 starts: watch::Sender::default(),
-                directory: watch::Sender::default(),
+                directory: watch::Sender::new(Arc::new(GroupDirectory::default())),
             }));
         }
         Ok(())
@@ -114,12 +156,25 @@ impl AllocationHook for NetworkHook {
 
     /// The holder has the allocation's label, so it was deleted with the containers of the tasks.
     async fn release(&self, allocation: &HookedAllocation<'_>) -> Result<(), HookError> {
-        self.holders.lock().remove(&allocation.allocation().id);
-        match tokio::fs::remove_file(socket_of(allocation.context)).await {
+        let (of, socket) = (allocation.context, socket_of(allocation.context));
+        self.routes.holders.lock().remove(&of.allocation.id);
+        if let (Some(switch), Some(_)) = (&of.settings.switch, of.allocation.address) {
+            switch.detach(&socket.with_file_name(DEVICE_SOCKET_FILE));
+        }
+        match tokio::fs::remove_file(socket).await {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error.into()),
             _ => Ok(()),
         }
     }
+}
+
+/// The source of a holder's names, with the state that the holder has got. A holder keeps its source for life, because the
+/// files of its tasks depend on it.
+enum AppliedNetwork {
+    /// The node's view, by DNS.
+    OfView(ViewFollower),
+    /// The groups of the job, in hosts files: for holders from before feature level 7. It has their rules and their names.
+    OfJob(Option<(Vec<PeerRule>, String)>),
 }
 
 /// The agent's side of a shared network.
@@ -128,40 +183,44 @@ struct SharedNetwork {
     socket: PathBuf,
     containers: Arc<ContainerDrivers>,
     assignment: watch::Receiver<Arc<NodeAssignment>>,
+    view: watch::Receiver<Arc<NetworkView>>,
     routes: PeerRoutes,
-    /// The rules and names that were last applied. Its lock covers every change of the holder.
-    applied: tokio::sync::Mutex<Option<(Vec<PeerRule>, String)>>,
+    /// None while the holder's source is unknown. Its lock covers every change of the holder.
+    applied: tokio::sync::Mutex<Option<AppliedNetwork>>,
     /// Changes when a task is about to start.
     starts: watch::Sender<()>,
-    directory: watch::Sender<GroupDirectory>,
+    directory: watch::Sender<Arc<dyn ProxyDirectory>>,
 }
 
 #[async_trait]
 impl GroupNetwork for SharedNetwork {
-    async fn join(&self, task: &TaskContext) -> Result<PathBuf, TaskSetupError> {
-        let engine = &self.containers.engine().await?;
+    async fn join(&self, task: &TaskContext) -> Result<Vec<NetworkFile>, TaskSetupError> {
+        let (engine, of) = (&self.containers.engine().await?, &task.of);
         let extra = arguments::extra_hosts(ContainerOptions(&task.spec.config)).map_err(invalid)?;
+        if of.allocation.address.is_some() {
+            // The view arrives before the allocation, unless the node's copy of it is lost.
+            drop(self.view.clone().wait_for(|view| view.range().is_some()).await);
+        }
         let mut applied = self.applied.lock().await;
         let description = match HolderRequest::Describe.send(&self.socket).await {
             Ok(answer) => answer.text,
-            Err(error) if is_gone(&error) => Box::pin(self.start_holder(engine, task)).await?,
-            Err(error) => return Err(recoverable(format!("The group's network is not responding: {error}"))),
+            Err(error) if is_gone(&error) => {
+                let has_view = self.view.borrow().range().is_some();
+                *applied = has_view.then(|| AppliedNetwork::OfView(ViewFollower::default()));
+                Box::pin(self.start_holder(engine, task)).await?
+            }
+            Err(error) => return Err(silent(error)),
         };
-        let (folder, fixed) = (containers::task_files(task), fixed_hosts(engine, &description, &extra)?);
-        let hosts = folder.join(HOSTS_FILE);
-        blocking(move || {
-            // A new file, because the task's last run may have changed the old one's mode.
-            drop(std::fs::remove_file(folder.join(HOSTS_FILE)));
-            containers::write_private(&folder.join(FIXED_HOSTS_FILE), &fixed)
-                .and_then(|()| std::fs::write(folder.join(HOSTS_FILE), &fixed))
-                .and_then(|()| std::fs::set_permissions(folder.join(HOSTS_FILE), Permissions::from_mode(0o644)))
-                .map_err(unwritable)
-        })
-        .await?;
-        *applied = None;
         self.starts.send_replace(());
-        self.apply(&task.of, &mut applied).await?;
-        Ok(hosts)
+        Box::pin(self.apply(of, &mut applied)).await?;
+        let status = holder::inspect(&self.socket).await.map_err(silent)?;
+        let hosts = task_files::fixed_hosts(engine, &description, &extra, &status)?;
+        let names = match &*applied {
+            Some(AppliedNetwork::OfJob(Some((_, names)))) => names.clone(),
+            _ => String::new(),
+        };
+        let folder = containers::task_files(task);
+        blocking(move || task_files::write(&folder, &hosts, &names, &status).map_err(unwritable)).await
     }
 
     async fn keep(&self, of: &AllocationContext, listening: &watch::Sender<Vec<u16>>) {
@@ -244,8 +303,43 @@ impl SharedNetwork {
         Ok(())
     }
 
+    /// Brings the holder up to date.
+    async fn apply(&self, of: &AllocationContext, applied: &mut Option<AppliedNetwork>) -> Result<(), TaskSetupError> {
+        // After an error or a cancellation, the holder keeps its source and gets everything again.
+        let blank = applied.as_ref().map(|state| match state {
+            AppliedNetwork::OfView(_) => AppliedNetwork::OfView(ViewFollower::default()),
+            AppliedNetwork::OfJob(_) => AppliedNetwork::OfJob(None),
+        });
+        let mut state = match std::mem::replace(applied, blank) {
+            Some(state) => state,
+            None => match holder::inspect(&self.socket).await.map_err(silent)?.settings {
+                None if of.allocation.address.is_none() => AppliedNetwork::OfJob(None),
+                _ => AppliedNetwork::OfView(ViewFollower::default()),
+            },
+        };
+        match &mut state {
+            AppliedNetwork::OfView(follower) => self.apply_view(of, follower).await?,
+            AppliedNetwork::OfJob(sent) => self.apply_job(of, sent).await?,
+        }
+        *applied = Some(state);
+        Ok(())
+    }
+
+    async fn apply_view(&self, of: &AllocationContext, follower: &mut ViewFollower) -> Result<(), TaskSetupError> {
+        let (view, had_begun) = (Arc::clone(&self.view.borrow()), follower.has_begun());
+        let updated = follower.update(&self.socket, of, &view).await;
+        let failed = |error| recoverable(format!("Failed to set up the group's network: {error}"));
+        if let Some(directory) = updated.map_err(failed)? {
+            self.directory.send_replace(Arc::new(directory));
+            if let Some(address) = of.allocation.address.filter(|_| !had_begun) {
+                attach(&of.settings, address, &self.socket.with_file_name(DEVICE_SOCKET_FILE)).await;
+            }
+        }
+        Ok(())
+    }
+
     /// Brings the rules and the hosts files up to date with the assignment.
-    async fn apply(
+    async fn apply_job(
         &self,
         of: &AllocationContext,
         applied: &mut Option<(Vec<PeerRule>, String)>,
@@ -255,7 +349,7 @@ impl SharedNetwork {
         }
         let directory = GroupDirectory::of(of, &self.assignment.borrow());
         let (rules, names) = (directory.rules(), directory.hosts());
-        self.directory.send_replace(directory);
+        self.directory.send_replace(Arc::new(directory));
         let old = applied.take();
         if !rules.is_empty() && old.as_ref().is_none_or(|(old, _)| *old != rules) {
             HolderRequest::Route(rules.clone()).send(&self.socket).await.map_err(|error| {
@@ -267,7 +361,7 @@ impl SharedNetwork {
         }
         if old.is_none_or(|(_, old)| old != names) {
             let (folder, names) = (containers::allocation_files(of), names.clone());
-            blocking(move || write_names(&folder, &names).map_err(unwritable)).await?;
+            blocking(move || task_files::write_names(&folder, &names).map_err(unwritable)).await?;
         }
         *applied = Some((rules, names));
         Ok(())
@@ -286,31 +380,30 @@ impl SharedNetwork {
         }
     }
 
-    /// Reports the ports, forwards connections and follows the assignment, until the holder fails.
+    /// Reports the ports, forwards connections and follows the assignment and the view, until the holder fails.
     async fn follow_holder(
         &self,
         of: &AllocationContext,
         connections: &mut PeerConnections,
         publish: &(dyn Fn(Vec<u16>) + Sync),
     ) -> io::Result<()> {
-        let reports = HolderRequest::KeepAlive(of.has_group_names())
-            .send(&self.socket)
-            .await?;
+        let reports = HolderRequest::KeepAlive(true).send(&self.socket).await?;
         let reporting = async |mut reports: HolderAnswer| loop {
             publish(reports.ports().await?);
         };
-        if !of.has_group_names() {
-            return reporting(reports).await;
-        }
         let listener = HolderRequest::Listen.send(&self.socket).await?.into_socket()?;
         let listener = tokio::net::TcpListener::from_std(listener.into())?;
         let following = async {
-            let mut assignment = self.assignment.clone();
+            let (mut assignment, mut view) = (self.assignment.clone(), self.view.clone());
             loop {
                 assignment.mark_unchanged();
-                let applied = self.apply(of, &mut *self.applied.lock().await).await;
+                view.mark_unchanged();
+                let applied = Box::pin(self.apply(of, &mut *self.applied.lock().await)).await;
                 applied.map_err(io::Error::other)?;
-                assignment.changed().await.map_err(io::Error::other)?;
+                tokio::select! {
+                    changed = assignment.changed() => changed.map_err(io::Error::other)?,
+                    Ok(()) = view.changed() => {}
+                }
             }
         };
         tokio::select! {
@@ -322,42 +415,13 @@ impl SharedNetwork {
     }
 }
 
+fn silent(error: io::Error) -> TaskSetupError {
+    recoverable(format!("The group's network is not responding: {error}"))
+}
+
 /// Returns true if an error says that no holder runs.
 fn is_gone(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused)
-}
-
-/// Returns a hosts file with `extra_hosts`, and then the engine's own lines.
-fn fixed_hosts(
-    engine: &EngineClient,
-    description: &str,
-    extra: &[arguments::ExtraHost],
-) -> Result<String, TaskSetupError> {
-    let (_, of_engine) = description.split_once(' ').unwrap_or_default();
-    let mut hosts = String::new();
-    for arguments::ExtraHost { name, address } in extra {
-        let address = match address == HOST_GATEWAY {
-            true => host_gateway::address_in(engine, description)?,
-            false => address,
-        };
-        hosts.extend([address, "\t", name, "\n"]);
-    }
-    Ok(hosts + MARK + of_engine)
-}
-
-/// Writes the groups' names into the hosts files of all tasks. The files are mounted, so they are changed in place.
-fn write_names(folder: &Path, names: &str) -> io::Result<()> {
-    for task in std::fs::read_dir(folder)? {
-        let task = task?.path();
-        let Ok(fixed) = std::fs::read_to_string(task.join(FIXED_HOSTS_FILE)) else {
-            continue;
-        };
-        let text = fixed.replacen(MARK, &format!("{MARK}{names}"), 1);
-        let file = std::fs::OpenOptions::new().write(true).open(task.join(HOSTS_FILE))?;
-        std::os::unix::fs::FileExt::write_all_at(&file, text.as_bytes(), 0)?;
-        file.set_len(text.len() as u64)?;
-    }
-    Ok(())
 }
 
 /// Returns the command that starts the holder, and creates its folders. It blocks.
@@ -376,6 +440,9 @@ fn holder_command(engine: &EngineClient, task: &TaskContext) -> Result<CommandLi
     flags.set("cap-drop", "ALL");
     for capability in ["NET_ADMIN", "NET_BIND_SERVICE", "DAC_OVERRIDE"] {
         flags.set("cap-add", capability);
+    }
+    if of.allocation.address.is_some() {
+        flags.set("device", tun_detection::TUN_FILE);
     }
     if engine.is_podman {
         podman::allow_low_ports(&mut flags);

@@ -71,7 +71,7 @@ fn command_of(line: &CommandLine) -> Command {
 }
 
 /// Makes this process independent of its node, and returns the listener that it got as its input.
-fn detach_from_node(name: &std::ffi::CStr) -> io::Result<UnixListener> {
+pub(crate) fn detach_from_node(name: &std::ffi::CStr) -> io::Result<UnixListener> {
     system::close_inherited();
     let _ = process::setsid();
     let _ = rustix::thread::set_name(name);

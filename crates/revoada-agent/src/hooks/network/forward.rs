@@ -1,11 +1,12 @@
-//! The proxy for connections from an allocation to the other groups of its job.
+//! The proxy for TCP connections of which one end has no address: an allocation from before feature level 7, one on a machine
+//! without TUN devices, or a one-off command.
 //!
 //! A connection to another node travels in a request between the two agents, so it needs no published port and is encrypted
-//! like all traffic of the cluster. Rejected: an overlay network, which needs root and open UDP ports on every node.
+//! like all traffic of the cluster. It ends with either node's process.
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::SocketAddrV4;
+use std::net::{Ipv4Addr, SocketAddrV4};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,18 +20,32 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::holder::HolderRequest;
-use super::names::GroupDirectory;
 use crate::duplex;
 use crate::settings::PeerDialer;
 
 /// The most connections from one allocation at a time. Further ones wait in the listener's queue.
 const CONNECTIONS_MAX: usize = 1_024;
 /// Time limit of the attempt to reach one replica.
-const DIAL_TIME: Duration = Duration::from_secs(5);
+pub(super) const DIAL_TIME: Duration = Duration::from_secs(5);
 /// The most replicas that are tried for one connection.
 const ATTEMPTS_MAX: usize = 4;
 /// Time for which a connection outlasts the decision to stop the allocation at its other end.
 const LAST_ANSWERS_TIME: Duration = Duration::from_secs(30);
+
+/// A port of an allocation.
+pub(super) struct ProxyTarget {
+    pub allocation: WorkId,
+    pub port: u16,
+}
+
+/// The replicas behind the addresses that an allocation dials.
+pub(super) trait ProxyDirectory: Send + Sync {
+    /// Returns the replicas to try for a connection, beginning with another at each `turn`.
+    fn destinations(&self, dialled: SocketAddrV4, turn: usize) -> Vec<ProxyTarget>;
+
+    /// Returns true if a replica of the service with this address may still answer.
+    fn has_replica(&self, service: Ipv4Addr, id: WorkId) -> bool;
+}
 
 /// The ways to other allocations.
 #[derive(Clone)]
@@ -46,7 +61,7 @@ pub(super) struct PeerRoutes {
 pub(super) struct PeerConnections {
     open: JoinSet<()>,
     /// Number of connections so far, by destination.
-    turns: BTreeMap<std::net::Ipv4Addr, usize>,
+    turns: BTreeMap<Ipv4Addr, usize>,
 }
 
 impl PeerConnections {
@@ -55,7 +70,7 @@ impl PeerConnections {
         &mut self,
         routes: &PeerRoutes,
         mut listener: TcpListener,
-        directory: &watch::Sender<GroupDirectory>,
+        directory: &watch::Sender<Arc<dyn ProxyDirectory>>,
     ) {
         loop {
             let client = tokio::select! {
@@ -67,7 +82,7 @@ impl PeerConnections {
             };
             let turn = self.turns.entry(*destination.ip()).or_default();
             *turn = turn.wrapping_add(1);
-            let targets = directory.borrow().targets(*destination.ip(), destination.port(), *turn);
+            let targets = directory.borrow().destinations(destination, *turn);
             let forwarding = forward(routes.clone(), client, destination, targets, directory.subscribe());
             self.open.spawn(Box::pin(forwarding));
         }
@@ -78,16 +93,20 @@ async fn forward(
     routes: PeerRoutes,
     mut client: TcpStream,
     destination: SocketAddrV4,
-    targets: Vec<WorkId>,
-    mut directory: watch::Receiver<GroupDirectory>,
+    targets: Vec<ProxyTarget>,
+    mut directory: watch::Receiver<Arc<dyn ProxyDirectory>>,
 ) {
     drop(client.set_nodelay(true));
-    for target in targets.into_iter().take(ATTEMPTS_MAX) {
-        let dialing = tokio::time::timeout(DIAL_TIME, dial(&routes, target, destination.port()));
+    for ProxyTarget {
+        allocation: target,
+        port,
+    } in targets.into_iter().take(ATTEMPTS_MAX)
+    {
+        let dialing = tokio::time::timeout(DIAL_TIME, dial(&routes, target, port));
         let mut server = match dialing.await.unwrap_or_else(|late| Err(late.into())) {
             Ok(server) => server,
             Err(error) => {
-                tracing::debug!(%target, port = destination.port(), %error, "cannot connect to an allocation");
+                tracing::debug!(%target, port, %error, "cannot connect to an allocation");
                 continue;
             }
         };
@@ -107,7 +126,8 @@ async fn forward(
     let _ = rustix::net::sockopt::set_socket_linger(&client, Some(Duration::ZERO));
 }
 
-async fn dial(routes: &PeerRoutes, target: WorkId, port: u16) -> io::Result<Box<dyn ByteStream>> {
+/// Connects to a port of an allocation on any node.
+pub(super) async fn dial(routes: &PeerRoutes, target: WorkId, port: u16) -> io::Result<Box<dyn ByteStream>> {
     let local = routes.holders.lock().get(&target).cloned();
     if let Some(socket) = local {
         return connect_inside(&socket, port).await;

@@ -27,14 +27,21 @@ use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, Interest};
 
-use super::listeners::listening_addresses;
-use super::nftables::{self, PROXY, PeerRule};
+use super::peer_rules::{self, PROXY, PeerRule};
+use super::resolver_file::RESOLV_CONF;
+use super::sockets::listening_addresses;
+use super::stack::NetworkStack;
+use super::tables::{HolderStatus, NetworkSettings, NetworkTables, TableChange};
 use crate::system;
 
+/// The version of the protocol. Version 1, of revoada 0.7.0, lacks the requests from [`HolderRequest::Inspect`] on.
+const PROTOCOL_VERSION: u32 = 2;
+/// The name of the socket beside the holder's own on which it lends its TUN device to the switch.
+pub(super) const DEVICE_SOCKET_FILE: &str = "tun";
 /// Time limit of a request.
 const REQUEST_TIME: Duration = Duration::from_secs(10);
 /// The longest request, and the longest line of an answer.
-const LINE_BYTES_MAX: u64 = 1 << 20;
+const LINE_BYTES_MAX: u64 = 32 << 20;
 /// The most ports of an allocation that are reported.
 pub(super) const PORTS_MAX: usize = 64;
 /// The shortest time between two checks of the ports. It grows with the time since a task's start.
@@ -48,8 +55,8 @@ const ORPHAN_TIME: Duration = TASKS_OUTLIVE_NODE.saturating_add(HEARTBEAT_INTERV
 /// The answer to [`HolderRequest::KeepAlive`] of a holder that takes heartbeats. Older ones take any byte for the end.
 const TAKES_HEARTBEATS: &str = "heartbeats";
 
-/// A request to the holder.
-#[derive(Debug, Serialize, Deserialize)]
+/// A request to the holder. A holder outlives upgrades of its node, so a test pins the JSON of each.
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum HolderRequest {
     /// Returns the result of [`describe`].
     Describe,
@@ -61,8 +68,18 @@ pub(crate) enum HolderRequest {
     Connect(u16),
     /// Keeps the holder alive as long as the connection lasts, and its heartbeats once they have begun.
     /// With `true`, a line follows whenever the listening ports change.
-    #[serde(rename = "Attend")] // A holder outlives an upgrade of its node.
+    #[serde(rename = "Attend")]
     KeepAlive(bool),
+    /// Returns its [`HolderStatus`] as JSON. A holder of version 1 closes the connection.
+    Inspect,
+    /// Creates the device, closes the engine's network, and starts the name server.
+    Configure(NetworkSettings),
+    /// Replaces its names and services.
+    Replace(NetworkTables),
+    /// Changes some of them.
+    Change(TableChange),
+    /// Aborts the connections with these allocations, which have ended.
+    Abort(Vec<Ipv4Addr>),
 }
 
 /// The answer of the holder.
@@ -90,6 +107,18 @@ impl HolderRequest {
             Ok(answer)
         };
         tokio::time::timeout(REQUEST_TIME, Box::pin(exchange)).await?
+    }
+}
+
+/// Returns the status of the holder with this socket. That of version 1 has no more than its version.
+pub(super) async fn inspect(path: &Path) -> io::Result<HolderStatus> {
+    match HolderRequest::Inspect.send(path).await {
+        Ok(answer) => Ok(serde_json::from_slice(answer.text.as_bytes())?),
+        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(HolderStatus {
+            version: 1,
+            ..HolderStatus::default()
+        }),
+        Err(error) => Err(error),
     }
 }
 
@@ -133,7 +162,7 @@ fn line_of(value: &impl Serialize) -> io::Result<Vec<u8>> {
 }
 
 /// Reads the first byte of an answer, which carries its socket.
-fn receive_socket(stream: &tokio::net::UnixStream) -> io::Result<Option<OwnedFd>> {
+pub(super) fn receive_socket(stream: &tokio::net::UnixStream) -> io::Result<Option<OwnedFd>> {
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
     let mut control = RecvAncillaryBuffer::new(&mut space);
     rustix::net::recvmsg(
@@ -148,20 +177,21 @@ fn receive_socket(stream: &tokio::net::UnixStream) -> io::Result<Option<OwnedFd>
     }))
 }
 
-fn send_socket(stream: &UnixStream, socket: Option<&OwnedFd>) -> io::Result<()> {
+/// Sends one byte, and a socket with it.
+pub(super) fn send_socket(stream: &UnixStream, byte: u8, socket: Option<&OwnedFd>) -> io::Result<()> {
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
     let sockets: Vec<_> = socket.iter().map(|socket| socket.as_fd()).collect();
     let mut control = SendAncillaryBuffer::new(&mut space);
     if !sockets.is_empty() {
         control.push(SendAncillaryMessage::ScmRights(&sockets));
     }
-    rustix::net::sendmsg(stream, &[IoSlice::new(b" ")], &mut control, SendFlags::NOSIGNAL)?;
+    rustix::net::sendmsg(stream, &[IoSlice::new(&[byte])], &mut control, SendFlags::NOSIGNAL)?;
     Ok(())
 }
 
 /// The state of the holder.
-#[derive(Default)]
 struct NetworkHolder {
+    stack: NetworkStack,
     /// The listener stays open while the agent restarts, so that connections wait for it.
     proxy: Mutex<Option<TcpListener>>,
     /// The listening ports at the last check, with their addresses.
@@ -177,7 +207,12 @@ pub(super) fn serve(path: &Path) -> io::Result<()> {
     let listener = UnixListener::bind(path)?;
     // The agent may be another user. Only it reaches the folder.
     std::fs::set_permissions(path, Permissions::from_mode(0o666))?;
-    let holder = Arc::new(NetworkHolder::default());
+    let holder = Arc::new(NetworkHolder {
+        stack: NetworkStack::new(path.with_file_name(DEVICE_SOCKET_FILE)),
+        proxy: Mutex::default(),
+        listening: Mutex::default(),
+        agent_seen: Mutex::default(),
+    });
     let shared = Arc::clone(&holder);
     // This process has no async runtime: each allocation would pay for one.
     std::thread::Builder::new().spawn(move || {
@@ -214,32 +249,57 @@ impl NetworkHolder {
         stream.set_read_timeout(Some(REQUEST_TIME))?;
         let mut line = String::new();
         BufReader::new((&stream).take(LINE_BYTES_MAX)).read_line(&mut line)?;
-        let request = serde_json::from_slice(line.as_bytes())?;
-        let (result, socket) = match self.execute(&request) {
+        let request = serde_json::from_slice(line.as_bytes());
+        let reports = match &request {
+            Ok(HolderRequest::KeepAlive(reports)) => Some(*reports),
+            _ => None,
+        };
+        let unknown = |error| {
+            io::Error::other(format!(
+                "a holder of version {PROTOCOL_VERSION} cannot read that: {error}"
+            ))
+        };
+        let (result, socket) = match request.map_err(unknown).and_then(|request| self.execute(request)) {
             Ok((text, socket)) => (Ok(text), socket),
             Err(error) => (Err(error.to_string()), None),
         };
-        send_socket(&stream, socket.as_ref())?;
+        send_socket(&stream, b' ', socket.as_ref())?;
         stream.write_all(&line_of(&result)?)?;
-        let HolderRequest::KeepAlive(reports) = request else {
-            return Ok(());
-        };
-        self.keep_alive(stream, reports)
+        reports.map_or(Ok(()), |reports| self.keep_alive(stream, reports))
     }
 
-    fn execute(&self, request: &HolderRequest) -> io::Result<(String, Option<OwnedFd>)> {
+    fn execute(&self, request: HolderRequest) -> io::Result<(String, Option<OwnedFd>)> {
         let socket = match request {
             HolderRequest::Describe => return Ok((describe(), None)),
             HolderRequest::Route(rules) => {
                 self.proxy()?;
-                nftables::replace(rules)?;
+                peer_rules::replace(&rules)?;
                 None
             }
             HolderRequest::Listen => Some(self.proxy()?.into()),
-            HolderRequest::Connect(port) => Some(self.connect(*port)?.into()),
+            HolderRequest::Connect(port) => Some(self.connect(port)?.into()),
             HolderRequest::KeepAlive(_) => return Ok((TAKES_HEARTBEATS.to_owned(), None)),
+            HolderRequest::Inspect => {
+                return Ok((String::from_utf8_lossy(&line_of(&self.status())?).into_owned(), None));
+            }
+            HolderRequest::Configure(settings) => {
+                self.proxy()?;
+                self.stack.configure(settings).map(|()| None)?
+            }
+            HolderRequest::Replace(tables) => self.stack.replace(&tables).map(|()| None)?,
+            HolderRequest::Change(change) => self.stack.change(change).map(|()| None)?,
+            HolderRequest::Abort(ended) => self.stack.abort(&ended).map(|()| None)?,
         };
         Ok((String::new(), socket))
+    }
+
+    fn status(&self) -> HolderStatus {
+        HolderStatus {
+            version: PROTOCOL_VERSION,
+            hostname: rustix::system::uname().nodename().to_string_lossy().into_owned(),
+            resolv_conf: std::fs::read_to_string(RESOLV_CONF).unwrap_or_default(),
+            settings: self.stack.settings(),
+        }
     }
 
     fn proxy(&self) -> io::Result<TcpListener> {
@@ -258,7 +318,9 @@ impl NetworkHolder {
         if !bound.is_unspecified() {
             return connect(bound);
         }
-        match connect(own_address().unwrap_or((*PROXY.ip()).into())) {
+        let device = self.stack.settings().and_then(|settings| settings.device);
+        let own = device.map(|own| own.address.into()).or_else(own_address);
+        match connect(own.unwrap_or((*PROXY.ip()).into())) {
             Err(_) if bound.is_ipv6() => connect(Ipv6Addr::LOCALHOST.into()),
             result => result,
         }
@@ -304,7 +366,7 @@ fn gateway() -> Option<Ipv4Addr> {
     Some(default.gateway)
 }
 
-/// Returns the network's own address. No packet is sent.
+/// Returns the address in the engine's network. No packet is sent.
 fn own_address() -> Option<IpAddr> {
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;
     socket.connect((gateway()?, PROXY.port())).ok()?;
@@ -327,5 +389,100 @@ pub(crate) fn is_reachable(socket: &SocketAddr) -> bool {
     match socket.ip() {
         IpAddr::V4(address) if address.octets()[..2] == PROXY.ip().octets()[..2] => address != *PROXY.ip(),
         address => !address.is_loopback(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use revoada_scheduler::PortProtocol;
+
+    use super::super::peer_rules::PeerVerdict;
+    use super::super::tables::{InterfaceAddress, PublishedPort, ServiceRule, ServiceTarget};
+    use super::*;
+
+    /// Each line is what a released agent sends to a released holder. Add lines, and never edit one.
+    const PINNED_REQUESTS: &str = r#""Describe"
+{"Route":[{"address":"10.0.0.7","port":80,"verdict":"Forward"}]}
+"Listen"
+{"Connect":80}
+{"Attend":true}
+"Inspect"
+{"Configure":{"device":{"address":"10.0.0.7","prefix_length":16},"published":[{"protocol":"udp","port":53,"is_loopback":true}],"is_internal":true,"is_disconnected":false,"own_domains":["a"],"search_domains":["b"]}}
+{"Replace":{"names":{"db":["10.0.0.7"]},"services":{"10.0.0.7":[{"protocol":"tcp","port":80,"targets":[{"address":"10.0.0.7","port":81}]}]}}}
+{"Change":{"names":{"db":null},"services":{"10.0.0.7":null}}}
+{"Abort":["10.0.0.7"]}
+"#;
+
+    #[test]
+    fn the_requests_keep_their_bytes() {
+        let (address, port) = (Ipv4Addr::new(10, 0, 0, 7), Some(80));
+        let settings = NetworkSettings {
+            device: Some(InterfaceAddress {
+                address,
+                prefix_length: 16,
+            }),
+            published: vec![PublishedPort {
+                protocol: PortProtocol::Udp,
+                port: 53,
+                is_loopback: true,
+            }],
+            is_internal: true,
+            own_domains: vec!["a".to_owned()],
+            search_domains: vec!["b".to_owned()],
+            is_disconnected: false,
+        };
+        let targets = vec![ServiceTarget {
+            address,
+            port: Some(81),
+        }];
+        let tables = NetworkTables {
+            names: [("db".to_owned(), vec![address])].into(),
+            services: [(
+                address,
+                vec![ServiceRule {
+                    protocol: Some(PortProtocol::Tcp),
+                    port,
+                    targets,
+                }],
+            )]
+            .into(),
+        };
+        let requests = [
+            HolderRequest::Describe,
+            HolderRequest::Route(vec![PeerRule {
+                address,
+                port,
+                verdict: PeerVerdict::Forward,
+            }]),
+            HolderRequest::Listen,
+            HolderRequest::Connect(80),
+            HolderRequest::KeepAlive(true),
+            HolderRequest::Inspect,
+            HolderRequest::Configure(settings),
+            HolderRequest::Replace(tables.clone()),
+            HolderRequest::Change(tables.change_to(&NetworkTables::default())),
+            HolderRequest::Abort(vec![address]),
+        ];
+        assert_eq!(requests.len(), PINNED_REQUESTS.lines().count());
+        for (request, line) in requests.iter().zip(PINNED_REQUESTS.lines()) {
+            assert_eq!(serde_json::to_string(request).unwrap(), line);
+            assert_eq!(serde_json::from_str::<HolderRequest>(line).unwrap(), *request);
+        }
+    }
+
+    #[test]
+    fn the_status_keeps_its_bytes() {
+        let pinned = r#"{"version":0,"hostname":"","resolv_conf":"","settings":null}"#;
+        assert_eq!(serde_json::to_string(&HolderStatus::default()).unwrap(), pinned);
+    }
+
+    #[tokio::test]
+    async fn a_holder_that_closes_the_connection_at_an_unknown_request_has_version_1() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("socket");
+        let listener = UnixListener::bind(&path).unwrap();
+        std::thread::spawn(move || BufReader::new(listener.accept().unwrap().0).read_line(&mut String::new()));
+        let status = inspect(&path).await.unwrap();
+        assert_eq!((status.version, status.settings), (1, None));
     }
 }

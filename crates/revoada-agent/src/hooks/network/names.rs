@@ -1,15 +1,16 @@
-//! The names by which the groups of a job reach each other.
+//! The names by which the groups of a job reach each other, for holders that were started before feature level 7.
 //!
 //! Each group has a loopback address that follows from its name, so it stays the same wherever the group runs, and a client may
-//! cache it for ever. Rejected: the addresses of containers by DNS, which need a network across the nodes.
+//! cache it for ever. The names are in the hosts files, and all connections go through the proxy.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddrV4};
 
 use revoada_scheduler::{JobSpec, META_ALIASES, NodeAssignment, PeerAllocation, WorkId};
 
+use super::forward::{ProxyDirectory, ProxyTarget};
 use super::holder::PORTS_MAX;
-use super::nftables::{PROXY, PeerRule, PeerVerdict, RULES_MAX};
+use super::peer_rules::{PROXY, PeerRule, PeerVerdict, RULES_MAX};
 use crate::containers::arguments::is_host_name;
 use crate::task::AllocationContext;
 
@@ -108,13 +109,6 @@ impl GroupDirectory {
         rules
     }
 
-    /// Returns true if an allocation of the group with this address should still run.
-    pub fn has_replica(&self, address: Ipv4Addr, id: WorkId) -> bool {
-        self.0
-            .get(&address)
-            .is_some_and(|group| group.replicas.iter().any(|peer| peer.id == id))
-    }
-
     /// Returns the allocations to try for a connection: the ready ones first, beginning with another at each `turn`.
     pub fn targets(&self, address: Ipv4Addr, port: u16, turn: usize) -> Vec<WorkId> {
         let replicas = self.0.get(&address).map_or(&[][..], |group| &group.replicas);
@@ -128,5 +122,20 @@ impl GroupDirectory {
             targets.extend(ids);
         }
         targets
+    }
+}
+
+impl ProxyDirectory for GroupDirectory {
+    fn destinations(&self, dialled: SocketAddrV4, turn: usize) -> Vec<ProxyTarget> {
+        let (port, allocations) = (dialled.port(), self.targets(*dialled.ip(), dialled.port(), turn));
+        allocations
+            .into_iter()
+            .map(|allocation| ProxyTarget { allocation, port })
+            .collect()
+    }
+
+    fn has_replica(&self, service: Ipv4Addr, id: WorkId) -> bool {
+        let group = self.0.get(&service);
+        group.is_some_and(|group| group.replicas.iter().any(|peer| peer.id == id))
     }
 }

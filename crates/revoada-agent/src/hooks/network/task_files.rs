@@ -1,0 +1,116 @@
+//! The files `/etc/hosts` and `/etc/resolv.conf` of the tasks in a shared network.
+
+use std::fs::Permissions;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+
+use super::resolver_file::{self, RESOLV_CONF};
+use super::tables::HolderStatus;
+use crate::containers::arguments::{ExtraHost, HOST_GATEWAY};
+use crate::containers::engine::EngineClient;
+use crate::containers::{self, host_gateway};
+use crate::driver::{NetworkFile, TaskSetupError};
+
+/// The name of a task's hosts file, among the agent's files about it.
+const HOSTS_FILE: &str = "hosts";
+/// The name of the file with the lines of that which never change.
+const FIXED_HOSTS_FILE: &str = "hosts.fixed";
+/// The name of its resolver's file.
+const RESOLVER_FILE: &str = "resolv.conf";
+/// The line of a hosts file after which the groups' names stand. They win over the machine's names, which podman copies.
+const MARK: &str = "# The groups of the job, and the engine's own names\n";
+
+/// Returns a hosts file with `extra_hosts`, and then the engine's own lines.
+pub(super) fn fixed_hosts(
+    engine: &EngineClient,
+    description: &str,
+    extra: &[ExtraHost],
+    status: &HolderStatus,
+) -> Result<String, TaskSetupError> {
+    let (_, of_engine) = description.split_once(' ').unwrap_or_default();
+    let mut hosts = String::new();
+    for ExtraHost { name, address } in extra {
+        let address = match address == HOST_GATEWAY {
+            true => host_gateway::address_in(engine, description)?,
+            false => address,
+        };
+        hosts.extend([address, "\t", name, "\n"]);
+    }
+    hosts += MARK;
+    Ok(match status.settings.as_ref().and_then(|settings| settings.device) {
+        Some(own) => hosts + &with_own_address(of_engine, &status.hostname, own.address),
+        None => hosts + of_engine,
+    })
+}
+
+/// Gives the host name the allocation's address, because programs tell their peers the address of that name.
+fn with_own_address(of_engine: &str, hostname: &str, own: Ipv4Addr) -> String {
+    let (mut lines, mut names) = (String::new(), vec![hostname]);
+    for line in of_engine.lines() {
+        let mut words = line.split_whitespace();
+        let is_outer = words.next().and_then(|word| word.parse::<IpAddr>().ok());
+        if is_outer.is_some_and(|address| !address.is_loopback()) && words.clone().any(|name| name == hostname) {
+            names = words.collect();
+        } else {
+            lines.extend([line, "\n"]);
+        }
+    }
+    format!("{lines}{own}\t{}\n", names.join(" "))
+}
+
+fn with_names(fixed: &str, names: &str) -> String {
+    fixed.replacen(MARK, &format!("{MARK}{names}"), 1)
+}
+
+/// Writes the files for one start of a task. It has the engine's resolvers unless its holder answers DNS. It blocks.
+pub(super) fn write(folder: &Path, hosts: &str, names: &str, status: &HolderStatus) -> io::Result<Vec<NetworkFile>> {
+    containers::write_private(&folder.join(FIXED_HOSTS_FILE), hosts)?;
+    let create = |name: &str, target: &'static str, text: &str| {
+        let source = folder.join(name);
+        // A new file, because the task's last run may have changed the old one's mode.
+        drop(std::fs::remove_file(&source));
+        std::fs::write(&source, text)?;
+        std::fs::set_permissions(&source, Permissions::from_mode(0o644))?;
+        io::Result::Ok(NetworkFile { source, target })
+    };
+    let mut files = vec![create(HOSTS_FILE, "/etc/hosts", &with_names(hosts, names))?];
+    if let Some(settings) = &status.settings {
+        let text = resolver_file::for_task(&status.resolv_conf, &settings.search_domains);
+        files.push(create(RESOLVER_FILE, RESOLV_CONF, &text)?);
+    }
+    Ok(files)
+}
+
+/// Writes the groups' names into the hosts files of all tasks. The files are mounted, so they are changed in place.
+pub(super) fn write_names(folder: &Path, names: &str) -> io::Result<()> {
+    for task in std::fs::read_dir(folder)? {
+        let task = task?.path();
+        let Ok(fixed) = std::fs::read_to_string(task.join(FIXED_HOSTS_FILE)) else {
+            continue;
+        };
+        let text = with_names(&fixed, names);
+        let file = match std::fs::OpenOptions::new().write(true).open(task.join(HOSTS_FILE)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+            file => file?,
+        };
+        std::os::unix::fs::FileExt::write_all_at(&file, text.as_bytes(), 0)?;
+        file.set_len(text.len() as u64)?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_host_name_has_only_the_address_of_the_allocation() {
+        let of_engine = "127.0.0.1\tlocalhost\nfd00::2\tweb\n172.17.0.2\tweb network.1\n172.17.0.1\thost.internal\n";
+        assert_eq!(
+            with_own_address(of_engine, "web", Ipv4Addr::new(10, 0, 0, 7)),
+            "127.0.0.1\tlocalhost\n172.17.0.1\thost.internal\n10.0.0.7\tweb network.1\n"
+        );
+    }
+}
