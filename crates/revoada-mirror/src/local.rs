@@ -1,0 +1,107 @@
+//! The parts of a copy that both of its roles use: the header, the record, the disk's queue and the outputs.
+
+use std::collections::VecDeque;
+
+use crate::disk::{DiskQueue, DiskTask, Then};
+use crate::header::{CopyHeader, StreamPosition};
+use crate::ids::CopyId;
+use crate::message::{LinkId, Message, RequestId};
+use crate::record::MirrorRecord;
+use crate::settings::MirrorSettings;
+
+/// Something that the caller of the state machine has to do, in order.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Output {
+    /// Connects to a copy. Messages for the link may follow before it is established.
+    Dial(LinkId, CopyId),
+    /// Sends a message. It must not be lost unless all later ones are lost too.
+    Send(LinkId, Message),
+    /// Closes a connection.
+    HangUp(LinkId),
+    /// Reports success to the file system.
+    Acknowledge(RequestId),
+    /// Reports an I/O error to the file system. This copy is no longer the writer.
+    Reject(RequestId),
+    /// A comparison of the whole volume with a copy has ended.
+    Compared {
+        /// The other copy.
+        copy: CopyId,
+        /// The size of the chunks that still differ.
+        differing_bytes: u64,
+    },
+    /// A resync has sent its last repair.
+    Resynced {
+        /// The bytes of all its repairs.
+        sent_bytes: u64,
+    },
+}
+
+#[derive(Debug)]
+pub(crate) struct LocalCopy {
+    pub settings: MirrorSettings,
+    pub now_ms: u64,
+    /// The newest committed record that the node has passed on.
+    pub record: MirrorRecord,
+    /// The header as it will be when the disk's queue is empty.
+    pub header: CopyHeader,
+    /// The header that the disk has confirmed last.
+    pub stored: CopyHeader,
+    /// The state of the volume that the image equals when the disk's queue is empty.
+    pub position: Option<StreamPosition>,
+    pub disk: DiskQueue,
+    pub outputs: VecDeque<Output>,
+    pub problem: Option<String>,
+    /// The last resync failed because the disk had no room for the undo log, so the next one keeps none.
+    pub has_no_room_for_undo: bool,
+    links: u64,
+}
+
+impl LocalCopy {
+    pub fn new(header: CopyHeader, settings: MirrorSettings) -> Self {
+        Self {
+            settings,
+            now_ms: 0,
+            record: MirrorRecord::default(),
+            position: header.token,
+            stored: header.clone(),
+            header,
+            disk: DiskQueue::default(),
+            outputs: VecDeque::new(),
+            problem: None,
+            has_no_room_for_undo: false,
+            links: 0,
+        }
+    }
+
+    pub fn new_link(&mut self) -> LinkId {
+        self.links += 1;
+        LinkId(self.links)
+    }
+
+    pub fn send(&mut self, link: LinkId, message: Message) {
+        self.outputs.push_back(Output::Send(link, message));
+    }
+
+    pub fn hang_up(&mut self, link: LinkId) {
+        self.outputs.push_back(Output::HangUp(link));
+    }
+
+    /// Stores the header after everything that is queued.
+    pub fn store(&mut self, then: Then) {
+        self.disk.push(DiskTask::Store(self.header.clone()), then);
+    }
+
+    /// Syncs the image, and then stores the header.
+    pub fn sync_and_store(&mut self, then: Then) {
+        self.disk.push(DiskTask::Sync, Then::Nothing);
+        self.store(then);
+    }
+
+    /// Extends the image to the committed size. The caller stores the header.
+    pub fn reserve(&mut self, size_bytes: u64) {
+        if self.header.size_bytes < size_bytes {
+            self.disk.push(DiskTask::Reserve(size_bytes), Then::Nothing);
+            self.header.size_bytes = size_bytes;
+        }
+    }
+}

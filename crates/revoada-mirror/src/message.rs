@@ -1,0 +1,148 @@
+//! The messages between a writer and another copy. Each connection is one ordered stream of one epoch.
+//!
+//! The copy answers in the order of the questions, so an answer needs no number. It reports every refusal and failure by
+//! closing the connection.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::header::StreamPosition;
+use crate::ids::{CopyId, ImageId, VolumeId};
+use crate::record::Members;
+
+/// The hash of a range of an image.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Digest(pub [u8; 32]);
+
+impl Digest {
+    /// Stands for a range of zeros, which needs no hashing.
+    pub const ZEROS: Self = Self([0; 32]);
+}
+
+/// A range of an image.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Extent {
+    /// Its first byte.
+    pub offset: u64,
+    /// Its length in bytes.
+    pub length: u64,
+}
+
+impl Extent {
+    /// Returns the offset after its last byte.
+    pub fn end(self) -> u64 {
+        self.offset.saturating_add(self.length)
+    }
+
+    /// Returns true if both have a byte in common.
+    pub fn overlaps(self, other: Self) -> bool {
+        self.offset < other.end() && other.offset < self.end()
+    }
+}
+
+/// Bytes for a place in an image.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ImageWrite {
+    /// The place.
+    pub offset: u64,
+    /// The bytes.
+    pub data: Bytes,
+}
+
+impl ImageWrite {
+    /// Returns the range that it overwrites.
+    pub fn extent(&self) -> Extent {
+        Extent {
+            offset: self.offset,
+            length: self.data.len() as u64,
+        }
+    }
+}
+
+/// The first message of a stream.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Hello {
+    /// The volume.
+    pub volume: VolumeId,
+    /// The sender. The transport has to check that it holds the key of this copy's node.
+    pub writer: CopyId,
+    /// The copy that it wants to reach.
+    pub to: CopyId,
+    /// The epoch of everything on this stream.
+    pub epoch: u64,
+    /// Every copy that may be in sync.
+    pub members: Members,
+}
+
+/// The answer to [`Hello`], after the copy has synced its image and stored the epoch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Welcome {
+    /// Its image.
+    pub image: ImageId,
+    /// The space that it has reserved.
+    pub size_bytes: u64,
+    /// The state of the volume that its image equals; none if there is any doubt.
+    pub position: Option<StreamPosition>,
+}
+
+/// A message on a stream.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Message {
+    /// Opens the stream. The answer is [`Self::Welcome`].
+    Hello(Hello),
+    /// The copy stays a member, because it is identical at the start of the epoch.
+    Keep,
+    /// A resync begins. The copy is not in `in_sync`.
+    Join {
+        /// The size of the volume.
+        size_bytes: u64,
+    },
+    /// A write of the file system.
+    Write {
+        /// Its number in this epoch, from 1.
+        sequence: u64,
+        /// Its place and bytes.
+        write: ImageWrite,
+    },
+    /// The writer's bytes of a range that differs.
+    Repair(ImageWrite),
+    /// Asks for a [`Self::Digest`] of the range at this point of the stream.
+    Hash(Extent),
+    /// The resync is complete. The answer is [`Self::Done`], once the image and the header are durable.
+    Whole {
+        /// The number of writes so far.
+        sequence: u64,
+    },
+    /// Asks for [`Self::Done`] once all earlier writes are durable.
+    Flush,
+    /// Asks for [`Self::Done`] once all earlier writes are applied. This keeps the queues bounded.
+    Ping,
+    /// Asks for [`Self::Done`] once the header names these members.
+    Members(Members),
+    /// Asks the copy to grow. It answers [`Self::Reserved`] out of turn, or not at all if it has no room.
+    Reserve {
+        /// The new size.
+        size_bytes: u64,
+    },
+    /// The writer stops cleanly. The answer is [`Self::Done`], once the image and its token are durable.
+    Seal,
+    /// Answers [`Self::Hello`].
+    Welcome(Welcome),
+    /// Answers the oldest question.
+    Done,
+    /// Answers [`Self::Hash`].
+    Digest(Digest),
+    /// Answers [`Self::Reserve`].
+    Reserved {
+        /// The space that the copy has reserved.
+        size_bytes: u64,
+    },
+}
+
+/// Identifies a connection within one process.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct LinkId(pub u64);
+
+/// Identifies a write or a flush of the file system. The caller chooses it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RequestId(pub u64);

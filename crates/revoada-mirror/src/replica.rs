@@ -1,0 +1,148 @@
+//! A copy that follows a writer: it applies one stream in order, and answers only what its disk has confirmed.
+
+use crate::disk::{DiskTask, Then};
+use crate::header::{CopyState, StreamPosition};
+use crate::local::LocalCopy;
+use crate::message::{Extent, Hello, ImageWrite, LinkId, Message, Welcome};
+use crate::planted::{Bug, is_planted};
+
+/// A message that the protocol does not allow at this point. Its stream is closed.
+#[derive(Debug)]
+pub(crate) struct Violation;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    /// The writer has not yet said whether this copy stays or joins.
+    Greeted,
+    Joining,
+    Whole,
+    Sealed,
+}
+
+/// The stream of the present writer.
+#[derive(Debug)]
+pub(crate) struct Replica {
+    pub link: LinkId,
+    epoch: u64,
+    stage: Stage,
+}
+
+/// Returns true if the copy follows the sender of this greeting.
+pub(crate) fn accepts(local: &LocalCopy, hello: &Hello) -> bool {
+    let header = &local.header;
+    let is_current = hello.epoch > header.epoch || (hello.epoch == header.epoch && header.writer == Some(hello.writer));
+    // A copy that an operator has set aside may know a higher epoch.
+    let is_placed = local.record.copies.contains(&hello.writer) && hello.writer != header.copy;
+    (hello.volume, hello.to) == (header.volume, header.copy)
+        && is_placed
+        && (is_current || is_planted(Bug::SkipsEpochCheck))
+}
+
+impl Replica {
+    /// Follows a new stream. The caller has closed the old one, whose writes are finished and synced before the answer.
+    pub fn greet(local: &mut LocalCopy, link: LinkId, hello: Hello) -> Self {
+        if hello.epoch > local.header.epoch {
+            local.header.epoch = hello.epoch;
+            local.header.writer = Some(hello.writer);
+            local.header.members = hello.members;
+        }
+        let welcome = Welcome {
+            image: local.header.image,
+            size_bytes: local.header.size_bytes,
+            position: local.position,
+        };
+        local.sync_and_store(Then::Answer(link, Message::Welcome(welcome)));
+        Self {
+            link,
+            epoch: hello.epoch,
+            stage: Stage::Greeted,
+        }
+    }
+
+    pub fn receive(&mut self, local: &mut LocalCopy, message: Message) -> Result<(), Violation> {
+        let done = Then::Answer(self.link, Message::Done);
+        match (self.stage, message) {
+            (Stage::Greeted, Message::Keep) if local.header.state.is_whole() => {
+                self.become_whole(local, 0);
+                local.store(Then::Nothing);
+                local.problem = None;
+            }
+            (Stage::Greeted, Message::Join { size_bytes }) => self.join(local, size_bytes),
+            (Stage::Greeted | Stage::Sealed, _) => return Err(Violation),
+            (_, Message::Write { sequence, write }) => {
+                if local.position.is_some_and(|position| position.sequence + 1 != sequence) {
+                    return Err(Violation);
+                }
+                apply(local, write)?;
+                if let Some(position) = &mut local.position {
+                    position.sequence = sequence;
+                }
+            }
+            (Stage::Joining, Message::Repair(write)) => apply(local, write)?,
+            (Stage::Joining, Message::Whole { sequence }) => {
+                self.become_whole(local, sequence);
+                local.sync_and_store(Then::AnswerWhole(self.link));
+                local.disk.push(DiskTask::DiscardUndo, Then::Nothing);
+            }
+            (_, Message::Hash(extent)) => {
+                check_bounds(local, extent)?;
+                local.disk.push(DiskTask::Hash(extent), Then::AnswerDigest(self.link));
+            }
+            (_, Message::Flush) => local.disk.push(DiskTask::Sync, done),
+            (_, Message::Ping) => local.disk.push_step(done),
+            (_, Message::Members(members)) => {
+                local.header.members = members;
+                local.store(done);
+            }
+            (_, Message::Reserve { size_bytes }) => {
+                local
+                    .disk
+                    .push(DiskTask::Reserve(size_bytes), Then::Grown(Some(self.link)));
+            }
+            (Stage::Whole, Message::Seal) => {
+                self.stage = Stage::Sealed;
+                local.header.token = local.position;
+                local.sync_and_store(done);
+            }
+            _ => return Err(Violation),
+        }
+        Ok(())
+    }
+
+    /// Marks the image as unusable before its first block is overwritten.
+    fn join(&mut self, local: &mut LocalCopy, size_bytes: u64) {
+        let keeps_undo = !std::mem::take(&mut local.has_no_room_for_undo);
+        let undo_epoch = local.header.state.usable_epoch().filter(|_| keeps_undo);
+        if local.header.state.is_whole() {
+            // A crash may have left the log of the resync that made it whole.
+            local.disk.push(DiskTask::DiscardUndo, Then::Nothing);
+        }
+        local.reserve(size_bytes);
+        local.header.state = CopyState::Joining { undo_epoch };
+        (local.header.token, local.position) = (None, None);
+        local.store(Then::Nothing);
+        if undo_epoch.is_none() {
+            local.disk.push(DiskTask::DiscardUndo, Then::Nothing);
+        }
+        self.stage = Stage::Joining;
+    }
+
+    fn become_whole(&mut self, local: &mut LocalCopy, sequence: u64) {
+        let epoch = self.epoch;
+        local.header.state = CopyState::Whole { epoch };
+        local.header.token = None;
+        local.position = Some(StreamPosition { epoch, sequence });
+        self.stage = Stage::Whole;
+    }
+}
+
+fn apply(local: &mut LocalCopy, write: ImageWrite) -> Result<(), Violation> {
+    check_bounds(local, write.extent())?;
+    let keeps_undo = matches!(local.header.state, CopyState::Joining { undo_epoch: Some(_) });
+    local.disk.push_write(write, keeps_undo, Then::Nothing);
+    Ok(())
+}
+
+fn check_bounds(local: &LocalCopy, extent: Extent) -> Result<(), Violation> {
+    (extent.end() <= local.header.size_bytes).then_some(()).ok_or(Violation)
+}

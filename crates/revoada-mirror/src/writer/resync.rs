@@ -1,0 +1,173 @@
+//! Comparing a copy with the writer's, and sending what differs, while writes continue (rule 6).
+//!
+//! The question for a hash enters the writer's own disk queue and the copy's stream between the same two writes. So both
+//! hash the same moment, and later writes keep equal chunks equal. A repair is read first and sent later. Writes to its
+//! range wait in between, because the repair would otherwise undo them on the copy.
+
+use std::collections::VecDeque;
+
+use super::changes::RangeSet;
+use crate::disk::{DiskTask, Then, WriterStep};
+use crate::local::LocalCopy;
+use crate::message::{Digest, Extent, LinkId};
+use crate::report::ResyncProgress;
+
+/// The most chunks that are being hashed or read for one copy.
+const CHUNKS_IN_FLIGHT_MAX: usize = 4;
+/// The time for which an unused rate can be saved up. It evens out late timers.
+const BURST_US: u64 = 20_000;
+
+/// The rate limit that all resyncs of a writer share.
+#[derive(Debug, Default)]
+pub(super) struct Pace {
+    next_at_us: u64,
+}
+
+impl Pace {
+    pub fn charge(&mut self, now_ms: u64, bytes: u64, bytes_per_s: u64) {
+        let earliest = (now_ms * 1_000).saturating_sub(BURST_US);
+        self.next_at_us = self.next_at_us.max(earliest) + bytes * 1_000_000 / bytes_per_s;
+    }
+
+    pub fn next_at_ms(&self) -> u64 {
+        self.next_at_us.div_ceil(1_000)
+    }
+}
+
+#[derive(Debug)]
+enum Plan {
+    /// Compares every chunk from this offset on.
+    Compare { offset: u64 },
+    /// Sends these ranges without a comparison.
+    Send(RangeSet),
+}
+
+/// The next piece of a resync.
+pub(super) enum Piece {
+    Compare(Extent),
+    Send(Extent),
+}
+
+#[derive(Debug)]
+pub(super) struct Resync {
+    plan: Plan,
+    /// False for the periodic comparison, which only counts: two copies cannot tell which one is right.
+    pub repairs: bool,
+    /// The number of chunks of which a digest is missing.
+    comparing: usize,
+    own: VecDeque<(Extent, Digest)>,
+    theirs: VecDeque<Digest>,
+    /// The ranges that are being read for a repair.
+    reading: VecDeque<Extent>,
+    pub progress: ResyncProgress,
+    pub differing_bytes: u64,
+}
+
+impl Resync {
+    fn new(plan: Plan, repairs: bool, total_bytes: u64) -> Self {
+        Self {
+            plan,
+            repairs,
+            comparing: 0,
+            own: VecDeque::new(),
+            theirs: VecDeque::new(),
+            reading: VecDeque::new(),
+            progress: ResyncProgress {
+                total_bytes,
+                ..ResyncProgress::default()
+            },
+            differing_bytes: 0,
+        }
+    }
+
+    pub fn comparison(size_bytes: u64, repairs: bool) -> Self {
+        Self::new(Plan::Compare { offset: 0 }, repairs, size_bytes)
+    }
+
+    pub fn of_ranges(ranges: RangeSet, range_bytes: u64) -> Self {
+        let total_bytes = ranges.len() * range_bytes;
+        Self::new(Plan::Send(ranges), true, total_bytes)
+    }
+
+    pub fn is_comparison(&self) -> bool {
+        matches!(self.plan, Plan::Compare { .. })
+    }
+
+    fn has_pieces(&self) -> bool {
+        match &self.plan {
+            Plan::Compare { offset } => *offset < self.progress.total_bytes,
+            Plan::Send(ranges) => !ranges.is_empty(),
+        }
+    }
+
+    pub fn can_continue(&self) -> bool {
+        self.has_pieces() && self.comparing + self.reading.len() < CHUNKS_IN_FLIGHT_MAX
+    }
+
+    pub fn is_done(&self) -> bool {
+        !self.has_pieces() && self.comparing == 0 && self.reading.is_empty()
+    }
+
+    /// Returns true if writes to this range have to wait.
+    pub fn holds(&self, extent: Extent) -> bool {
+        self.reading.iter().any(|held| held.overlaps(extent))
+    }
+
+    pub fn next_piece(&mut self, local: &LocalCopy) -> Option<Piece> {
+        let settings = &local.settings;
+        match &mut self.plan {
+            Plan::Compare { offset } => {
+                let length = settings.chunk_bytes.min(self.progress.total_bytes - *offset);
+                let extent = Extent {
+                    offset: *offset,
+                    length,
+                };
+                *offset += length;
+                self.comparing += 1;
+                Some(Piece::Compare(extent))
+            }
+            Plan::Send(ranges) => ranges
+                .pop_run(settings.range_bytes, settings.chunk_bytes)
+                .map(Piece::Send),
+        }
+    }
+
+    /// Reads a range for a repair.
+    pub fn read(&mut self, local: &mut LocalCopy, link: LinkId, extent: Extent) {
+        self.reading.push_back(extent);
+        let then = Then::Writer(local.header.epoch, WriterStep::Read(link));
+        local.disk.push(DiskTask::Read(extent), then);
+    }
+
+    /// Returns the range whose bytes have been read, and lets writes to it continue.
+    pub fn finish_read(&mut self) -> Option<Extent> {
+        let extent = self.reading.pop_front()?;
+        self.progress.done_bytes += extent.length;
+        self.progress.sent_bytes += extent.length;
+        Some(extent)
+    }
+
+    pub fn push_own(&mut self, extent: Extent, digest: Digest) {
+        self.own.push_back((extent, digest));
+    }
+
+    pub fn push_theirs(&mut self, digest: Digest) {
+        self.theirs.push_back(digest);
+    }
+
+    /// Compares the chunks of which both digests have arrived.
+    pub fn compare(&mut self, local: &mut LocalCopy, link: LinkId) {
+        while !self.theirs.is_empty()
+            && let Some((extent, own)) = self.own.pop_front()
+        {
+            self.comparing -= 1;
+            let differs = self.theirs.pop_front() != Some(own);
+            if differs && self.repairs {
+                self.read(local, link, extent);
+            } else {
+                self.progress.done_bytes += extent.length;
+                self.differing_bytes += if differs { extent.length } else { 0 };
+            }
+        }
+    }
+}
