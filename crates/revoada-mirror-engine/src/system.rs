@@ -1,0 +1,121 @@
+//! The system calls that have no safe form: the ioctls of loop devices, a mount namespace, and waiting for a signal.
+//!
+//! Rejected: the program `losetup`. It cannot reach a file in another mount namespace, and it leaks the device if its
+//! caller dies before the mount.
+
+#![allow(unsafe_code, reason = "see above")]
+
+use std::fs::{self, File};
+use std::io;
+use std::mem::MaybeUninit;
+use std::os::fd::AsRawFd as _;
+use std::path::PathBuf;
+
+/// From `linux/loop.h`.
+const LOOP_SET_CAPACITY: libc::Ioctl = 0x4C07;
+const LOOP_CONFIGURE: libc::Ioctl = 0x4C0A;
+const LOOP_CTL_GET_FREE: libc::Ioctl = 0x4C82;
+const LO_FLAGS_AUTOCLEAR: u32 = 4;
+const LO_FLAGS_DIRECT_IO: u32 = 16;
+/// Another process can take a free loop device first.
+const ATTACH_ATTEMPTS_MAX: usize = 64;
+
+/// `struct loop_config`, with the unused fields of `struct loop_info64` as padding.
+#[repr(C)]
+struct LoopConfig {
+    fd: u32,
+    block_size: u32,
+    before_flags: [u32; 13],
+    flags: u32,
+    after_flags: [u64; 30],
+}
+
+const _: () = assert!(size_of::<LoopConfig>() == 304);
+
+/// A loop device that clears itself once this value and its mounts are gone.
+pub(crate) struct LoopDevice {
+    pub path: PathBuf,
+    pub file: File,
+}
+
+fn checked(result: libc::c_int) -> io::Result<libc::c_int> {
+    if result < 0 {
+        return Err(io::Error::last_os_error());
+    }
+    Ok(result)
+}
+
+/// Attaches a free loop device to a file, with direct I/O. It needs Linux 5.8.
+pub(crate) fn attach_loop_device(backing: &File, block_bytes: u32) -> io::Result<LoopDevice> {
+    let control = File::open("/dev/loop-control")?;
+    let config = LoopConfig {
+        fd: backing.as_raw_fd().cast_unsigned(),
+        block_size: block_bytes,
+        before_flags: [0; 13],
+        flags: LO_FLAGS_AUTOCLEAR | LO_FLAGS_DIRECT_IO,
+        after_flags: [0; 30],
+    };
+    for _ in 0..ATTACH_ATTEMPTS_MAX {
+        // SAFETY: the request has no argument.
+        let number = checked(unsafe { libc::ioctl(control.as_raw_fd(), LOOP_CTL_GET_FREE, 0) })?;
+        let path = PathBuf::from(format!("/dev/loop{number}"));
+        let file = File::options().read(true).write(true).open(&path)?;
+        // SAFETY: the kernel only reads the argument, which has the layout and the size that it expects.
+        match checked(unsafe { libc::ioctl(file.as_raw_fd(), LOOP_CONFIGURE, &raw const config) }) {
+            Ok(_) => return Ok(LoopDevice { path, file }),
+            Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Err(io::ErrorKind::ResourceBusy.into())
+}
+
+/// Makes a loop device as large as its file.
+pub(crate) fn update_capacity(device: &File) -> io::Result<()> {
+    // SAFETY: the request has no argument.
+    checked(unsafe { libc::ioctl(device.as_raw_fd(), LOOP_SET_CAPACITY, 0) }).map(drop)
+}
+
+/// Moves this process, which has one thread, into a copy of its mount namespace.
+pub(crate) fn unshare_mounts() -> io::Result<()> {
+    // SAFETY: only `CLONE_FILES` could invalidate anything that this process holds.
+    Ok(unsafe { rustix::thread::unshare_unsafe(rustix::thread::UnshareFlags::NEWNS) }?)
+}
+
+/// Closes all descriptors but the standard three. Call it before the process opens any.
+pub(crate) fn close_inherited() {
+    let open = fs::read_dir("/proc/self/fd").into_iter().flatten().flatten();
+    let numbers: Vec<i32> = open
+        .filter_map(|file| file.file_name().to_str()?.parse().ok())
+        .collect();
+    for number in numbers.into_iter().filter(|number| *number > 2) {
+        // SAFETY: no value that is used again owns the descriptor.
+        unsafe { libc::close(number) };
+    }
+}
+
+/// The signals that ask a process to exit.
+pub(crate) struct StopSignals(libc::sigset_t);
+
+impl StopSignals {
+    /// Blocks them in this thread, and in all that it starts later.
+    pub fn block() -> Self {
+        let mut set = MaybeUninit::uninit();
+        // SAFETY: `sigemptyset` initializes the set, which the other calls only use while they run.
+        unsafe {
+            libc::sigemptyset(set.as_mut_ptr());
+            for signal in [libc::SIGTERM, libc::SIGINT, libc::SIGHUP] {
+                libc::sigaddset(set.as_mut_ptr(), signal);
+            }
+            libc::pthread_sigmask(libc::SIG_BLOCK, set.as_ptr(), std::ptr::null_mut());
+            Self(set.assume_init())
+        }
+    }
+
+    /// Waits for one of them.
+    pub fn wait(&self) {
+        let mut signal = 0;
+        // SAFETY: both pointers are valid during the call.
+        unsafe { libc::sigwait(&raw const self.0, &raw mut signal) };
+    }
+}

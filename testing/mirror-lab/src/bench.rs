@@ -1,0 +1,160 @@
+//! The speed of a volume with two copies beside that of the plain disk, and the costs of failures and of idling.
+//!
+//! Both copies are on the disk of the plain side, and the network is the loopback interface.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::Write as _;
+use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
+use std::path::Path;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result};
+use revoada_net::process_stat::ProcessStat;
+use revoada_net::random::insecure_random_u64;
+use rustix::process::Signal;
+
+use crate::cluster::{Cluster, Disks};
+use crate::databases::Postgres;
+use crate::tools::{self, commit, random_bytes};
+
+const VOLUME_MIB: u64 = 1_536;
+const FILE_MIB: u64 = 256;
+const BLOCK_BYTES: usize = 4_096;
+const PGBENCH_SCALE: &str = "--scale=10";
+/// The ranges of 64 KiB that change during the short absence.
+const CHANGED_RANGES: u64 = 256;
+const IDLE_TIME: Duration = Duration::from_secs(10);
+
+/// The measurements by their names.
+#[derive(Default)]
+struct Samples(BTreeMap<String, Vec<f64>>);
+
+impl Samples {
+    fn add(&mut self, name: impl Into<String>, value: f64) {
+        self.0.entry(name.into()).or_default().push(value);
+    }
+}
+
+pub fn run(folder: &Path, rounds: usize, seconds: u64) -> Result<()> {
+    let mut cluster = Cluster::start(folder, 2, VOLUME_MIB, Disks::Plain)?;
+    let (plain, mirrored, mut samples) = (folder.join("plain"), cluster.mount(0)?, Samples::default());
+    fs::create_dir(&plain)?;
+    cluster.wait_for_members(&[0, 1])?;
+    let mut sides = [("plain", &plain), ("mirrored", &mirrored)];
+    let mut servers = BTreeMap::new();
+    for (side, data) in sides {
+        Postgres::create(data)?;
+        let server = Postgres::start(data, &folder.join(format!("sockets-{side}")), &["max_wal_size=256MB"])?;
+        tools::run(
+            server
+                .client("pgbench")
+                .args(["--initialize", "--quiet", PGBENCH_SCALE]),
+        )?;
+        tools::run(server.psql().args(["-c", "checkpoint"]))?;
+        servers.insert(side, server);
+    }
+    for _ in 0..rounds {
+        cluster.wait_for_members(&[0, 1])?;
+        for (side, _) in sides {
+            samples.add(format!("{side}-pgbench-per-s"), pgbench(&servers[side], seconds)?);
+        }
+        for (side, data) in sides {
+            samples.add(format!("{side}-writes-mib-per-s"), write_sequentially(data)?);
+        }
+        for (side, data) in sides {
+            samples.add(format!("{side}-reads-per-s"), read_randomly(data, seconds)?);
+        }
+        sides.reverse();
+    }
+    servers.into_values().try_for_each(Postgres::kill)?;
+    rustix::fs::syncfs(File::open(&mirrored)?)?;
+    measure_idling(&cluster, &mut samples)?;
+    measure_absence(&cluster, &mirrored, &mut samples)?;
+
+    cluster.cut_power(0)?;
+    let began = Instant::now();
+    commit(&cluster.mount(1)?.join("elsewhere"), b"committed")?;
+    samples.add("takeover-s", began.elapsed().as_secs_f64());
+    println!("{}", serde_json::to_string(&samples.0)?);
+    Ok(())
+}
+
+fn pgbench(server: &Postgres, seconds: u64) -> Result<f64> {
+    let report = tools::run(
+        server
+            .client("pgbench")
+            .args(["--client=4", &format!("--time={seconds}")]),
+    )?;
+    let rate = report
+        .lines()
+        .find_map(|line| line.strip_prefix("tps = ")?.split(' ').next());
+    Ok(rate.context("pgbench has printed no rate")?.parse()?)
+}
+
+/// Writes a new file and syncs it.
+fn write_sequentially(data: &Path) -> Result<f64> {
+    let (path, chunk) = (data.join("large"), random_bytes(1 << 20)?);
+    commit(&path, b"")?;
+    let (mut file, began) = (File::create(path)?, Instant::now());
+    (0..FILE_MIB).try_for_each(|_| file.write_all(&chunk))?;
+    file.sync_all()?;
+    Ok(FILE_MIB as f64 / began.elapsed().as_secs_f64())
+}
+
+/// Reads single blocks of that file past the page cache, one at a time.
+fn read_randomly(data: &Path, seconds: u64) -> Result<f64> {
+    let file = File::options()
+        .read(true)
+        .custom_flags(libc::O_DIRECT)
+        .open(data.join("large"))?;
+    let mut memory = vec![0; 2 * BLOCK_BYTES];
+    let start = memory.as_ptr().addr().wrapping_neg() % BLOCK_BYTES;
+    let (began, mut reads) = (Instant::now(), 0_u32);
+    while began.elapsed().as_secs() < seconds {
+        let offset = insecure_random_u64() % (FILE_MIB << 20) / BLOCK_BYTES as u64 * BLOCK_BYTES as u64;
+        file.read_exact_at(&mut memory[start..][..BLOCK_BYTES], offset)?;
+        reads += 1;
+    }
+    Ok(f64::from(reads) / began.elapsed().as_secs_f64())
+}
+
+/// Measures the larger of both engines, after all that load.
+fn measure_idling(cluster: &Cluster, samples: &mut Samples) -> Result<()> {
+    let read = |machine| anyhow::Ok(ProcessStat::read(cluster.engine_pid(machine)?.as_raw_pid())?);
+    let before = [read(0)?, read(1)?];
+    thread::sleep(IDLE_TIME);
+    let after = [read(0)?, read(1)?];
+    let ticks = |stat: &ProcessStat| stat.user_ticks + stat.system_ticks;
+    let used = (ticks(&after[0]) - ticks(&before[0])).max(ticks(&after[1]) - ticks(&before[1]));
+    let used_s = used as f64 / rustix::param::clock_ticks_per_second() as f64;
+    samples.add("idle-processor-percent", 100.0 * used_s / IDLE_TIME.as_secs_f64());
+    let resident = after[0].resident_pages.max(after[1].resident_pages) * rustix::param::page_size() as u64;
+    samples.add("idle-mib", resident as f64 / f64::from(1 << 20));
+    Ok(())
+}
+
+/// Freezes the other engine, which to the writer is a machine that has died, and changes ranges meanwhile.
+fn measure_absence(cluster: &Cluster, data: &Path, samples: &mut Samples) -> Result<()> {
+    cluster.wait_for_members(&[0, 1])?;
+    let (file, block) = (
+        File::options().write(true).open(data.join("large"))?,
+        random_bytes(BLOCK_BYTES)?,
+    );
+    let sent_before = cluster.status(0).resync_sent_bytes;
+    cluster.signal_engine(1, Signal::STOP)?;
+    let began = Instant::now();
+    file.write_all_at(&block, 0)?;
+    file.sync_data()?;
+    samples.add("stall-s", began.elapsed().as_secs_f64());
+    for range in 0..CHANGED_RANGES {
+        file.write_all_at(&block, range * (FILE_MIB << 20) / CHANGED_RANGES)?;
+    }
+    file.sync_data()?;
+    cluster.signal_engine(1, Signal::CONT)?;
+    cluster.wait_for_members(&[0, 1])?;
+    let sent = cluster.status(0).resync_sent_bytes - sent_before;
+    samples.add("absence-sent-ratio", sent as f64 / (CHANGED_RANGES << 16) as f64);
+    Ok(())
+}

@@ -1,0 +1,190 @@
+//! The faults, and an operator who keeps a copy on each machine and a writer on one.
+
+use revoada_mirror::{DiskFault, Input};
+
+use crate::disk::BLOCK_BYTES;
+use crate::oracle::BLOCKS_MAX;
+use crate::request::Request;
+use crate::world::{Event, MACHINES, World};
+
+/// The longest fault.
+pub const FAULT_MS_MAX: u64 = 2_000;
+/// The longest time between two faults.
+const CALM_MS_MAX: u64 = 600;
+
+impl World {
+    pub(crate) fn inject_fault(&mut self) {
+        if self.now_ms >= self.faults_until_ms {
+            return;
+        }
+        // Faults that come in quick succession hit takeovers and joins.
+        let calm_ms = if self.chance.one_in(3) {
+            CALM_MS_MAX / 10
+        } else {
+            CALM_MS_MAX
+        };
+        let delay = self.chance.below(calm_ms);
+        self.schedule(delay, Event::Fault);
+        let writer = self
+            .machines
+            .iter()
+            .position(|machine| Some(machine.disk.header.copy) == self.record.writer);
+        let (any, other) = (self.chance.index(MACHINES), self.chance.index(MACHINES));
+        let (writer, until_ms) = (writer.unwrap_or(any), self.now_ms + self.chance.below(FAULT_MS_MAX));
+        let (copy, others_copy) = (
+            self.machines[any].disk.header.copy,
+            self.machines[other].disk.header.copy,
+        );
+        let kind = match self.chance.below(24) {
+            0..3 => {
+                self.end_process(any, true);
+                "power-loss"
+            }
+            3 | 4 => {
+                self.end_process(any, false);
+                "crash"
+            }
+            5 | 6 => {
+                if let Some(process) = &mut self.machines[any].process {
+                    process.is_stopping = true;
+                }
+                self.handle(any, Input::Stop);
+                "restart"
+            }
+            7 | 8 => {
+                self.machines[any].disk.fails_until_ms = self.now_ms + self.chance.below(200);
+                "failing-disk"
+            }
+            9 => {
+                self.machines[any].disk.is_full_until_ms = until_ms;
+                "full-disk"
+            }
+            10 => {
+                self.machines[any].paused_until_ms = until_ms;
+                "pause"
+            }
+            11 | 12 => {
+                self.machines[any].deaf_until_ms[other] = until_ms;
+                "partition"
+            }
+            13 => {
+                let ends: Vec<_> = self
+                    .inboxes
+                    .keys()
+                    .copied()
+                    .filter(|(machine, ..)| *machine == any)
+                    .collect();
+                ends.into_iter().for_each(|end| self.reset(end));
+                "reset"
+            }
+            14 => {
+                self.machines[any].isolated_until_ms = until_ms;
+                "isolation"
+            }
+            15 | 16 => {
+                self.machines[writer].isolated_until_ms = until_ms;
+                self.requests.push_back((any, Request::Promote(copy)));
+                "takeover-from-a-running-writer"
+            }
+            17 | 18 => {
+                self.machines[writer].unmounted_until_ms = self.now_ms + 200;
+                self.handle(writer, Input::Close);
+                "clean-stop"
+            }
+            19 => {
+                let message = "a read has failed".to_owned();
+                let input = if self.chance.one_in(2) {
+                    Input::Abort
+                } else {
+                    Input::ReadFailed(DiskFault {
+                        is_full: false,
+                        message,
+                    })
+                };
+                self.handle(writer, input);
+                "abort"
+            }
+            20 => {
+                self.handle(writer, Input::Compare(copy));
+                "periodic-comparison"
+            }
+            21 => {
+                let size_bytes = (self.record.size_bytes + 6 * BLOCK_BYTES).min(BLOCKS_MAX as u64 * BLOCK_BYTES);
+                self.requests.push_back((any, Request::Grow(size_bytes)));
+                "growth"
+            }
+            22 => {
+                self.requests
+                    .push_back((any, Request::MinCopies(1 + u32::from(self.chance.one_in(3)))));
+                "min-copies"
+            }
+            _ if self.empties_disks && any != writer && self.record.writer.is_some() && !self.record.recovering => {
+                self.end_process(any, true);
+                self.install_disk(any, Some(copy));
+                "emptied-disk"
+            }
+            _ => {
+                self.requests.push_back((any, Request::Retire(others_copy)));
+                "retirement"
+            }
+        };
+        self.note(kind, format_args!("machines {any} and {other}, until {until_ms}"));
+    }
+
+    /// Ends the process of a machine, and starts another later.
+    pub(crate) fn end_process(&mut self, index: usize, loses_power: bool) {
+        let machine = &mut self.machines[index];
+        let task = machine.process.take().and_then(|process| process.task);
+        let interrupted = task.map_or(Ok(()), |task| machine.disk.interrupt(&task, &mut self.chance));
+        machine.starts += 1;
+        if loses_power {
+            machine.disk.lose_power(&mut self.chance);
+            machine.has_power = false;
+        }
+        self.expect(interrupted);
+        self.check();
+        let ends: Vec<_> = self
+            .inboxes
+            .keys()
+            .copied()
+            .filter(|(machine, ..)| *machine == index)
+            .collect();
+        ends.into_iter().for_each(|end| self.close(end, loses_power));
+        let delay = self.chance.below(if loses_power { FAULT_MS_MAX / 2 } else { 300 });
+        self.schedule(delay, Event::PowerOn(index));
+    }
+
+    pub(crate) fn operate(&mut self) {
+        let delay = self.chance.below(200);
+        self.schedule(delay, Event::Operator);
+        if self.record.recovering {
+            return;
+        }
+        let any = self.chance.index(MACHINES);
+        let copies = self.machines.each_ref().map(|machine| machine.disk.header.copy);
+        let unknown = self.record.copies.iter().filter(|copy| !copies.contains(copy));
+        self.requests.extend(unknown.map(|copy| (any, Request::Retire(*copy))));
+        for (index, copy) in copies.into_iter().enumerate() {
+            if self.record.copies.contains(&copy) {
+                continue;
+            }
+            if self.machines[index].was_placed {
+                self.end_process(index, false);
+                self.install_disk(index, None);
+            } else {
+                self.requests.push_back((any, Request::Place(copy)));
+            }
+        }
+        let writer = self
+            .machines
+            .iter()
+            .find(|machine| Some(machine.disk.header.copy) == self.record.writer);
+        let is_away = writer.is_none_or(|writer| {
+            let until_ms = writer.paused_until_ms.max(writer.unmounted_until_ms);
+            writer.process.is_none() || until_ms > self.now_ms
+        });
+        if is_away {
+            self.requests.push_back((any, Request::Promote(copies[any])));
+        }
+    }
+}

@@ -1,0 +1,39 @@
+//! The protocol of mirrored volumes under faults, with a model of the log.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+/// Runs seeds, and panics with the first violation, or if the oracles had little to check.
+fn check(seeds: Range<u64>) {
+    let (count, mut sums) = (seeds.end - seeds.start, BTreeMap::<&str, u64>::new());
+    for seed in seeds {
+        let counts = mirror_model::run(seed).unwrap_or_else(|violation| panic!("seed {seed} {violation}"));
+        for (kind, times) in counts {
+            *sums.entry(kind).or_default() += times;
+        }
+    }
+    println!("{sums:#?}");
+    let rare = [("recovery", count / 10), ("undo", count / 200)];
+    for (kind, least) in [("flush", 50 * count), ("resync", 5 * count), ("disk-error", count)]
+        .into_iter()
+        .chain(rare)
+    {
+        assert!(sums.get(kind).is_some_and(|sum| *sum >= least), "{kind}: {sums:?}");
+    }
+}
+
+#[test]
+fn seeds_with_mirrored_volumes() {
+    check(0..300);
+}
+
+#[test]
+#[ignore = "long: cargo xtask test --long"]
+fn ten_thousand_seeds_with_mirrored_volumes() {
+    check(0..10_000);
+}
+
+#[test]
+fn a_seed_with_a_mirrored_volume_gives_one_result() {
+    assert_eq!(mirror_model::run(2), mirror_model::run(2));
+}
