@@ -6,6 +6,7 @@
 mod build;
 mod costs;
 pub mod etcd;
+mod ingress;
 mod kubernetes;
 mod page;
 mod process;
@@ -37,6 +38,8 @@ struct BenchmarkSize {
     resources: &'static str,
     steady_seconds: &'static str,
     seeds: &'static str,
+    /// The rounds of the proxies' comparison, and the seconds of each load.
+    proxy_turns: (usize, &'static str),
 }
 
 const FULL: BenchmarkSize = BenchmarkSize {
@@ -45,6 +48,7 @@ const FULL: BenchmarkSize = BenchmarkSize {
     resources: "100000",
     steady_seconds: "600",
     seeds: "200",
+    proxy_turns: (5, "5"),
 };
 const QUICK: BenchmarkSize = BenchmarkSize {
     seconds: "3",
@@ -52,6 +56,7 @@ const QUICK: BenchmarkSize = BenchmarkSize {
     resources: "5000",
     steady_seconds: "10",
     seeds: "20",
+    proxy_turns: (1, "2"),
 };
 
 type BenchmarkPart = fn(&BenchmarkRun) -> Result<Vec<BenchmarkRow>>;
@@ -62,6 +67,7 @@ const PARTS: &[(&str, BenchmarkPart)] = &[
     ("drills", drills),
     ("resources", resources),
     ("costs", costs::measure),
+    ("ingress", ingress::measure),
     ("steady", steady),
     ("kubernetes", kubernetes::measure),
     ("simulation", simulation),

@@ -101,6 +101,8 @@ const KUBERNETES_SUITE_NAME: &str = "kubernetes-e2e";
 const KUBERNETES_CLIENTS: &str = "kubernetes-clients";
 /// The name by which etcd's load generator is requested. Only benchmarks need it.
 pub const ETCD_BENCHMARK: &str = "etcd-benchmark";
+/// The name by which nginx, Caddy and Traefik are requested. Only benchmarks need them.
+pub const PROXIES: &str = "proxies";
 /// The peers that only long tests need.
 const FOR_LONG_TESTS: [&str; 5] = [
     KUBERNETES_SUITE_NAME,
@@ -278,6 +280,12 @@ const PEERS: &[PeerRecipe] = &[
         puts: &["restic", "rclone"],
         made: PeerBuild::Conda(&["restic=0.18.1", "rclone=1.73.3"]),
     },
+    PeerRecipe {
+        module: PROXIES,
+        name: PROXIES,
+        puts: &["nginx", "caddy", "traefik"],
+        made: PeerBuild::Conda(&["nginx=1.31.1", "caddy=2.11.2", "traefik=3.7.1"]),
+    },
     // Checks the accessibility of the web page, in the browser of the tests.
     PeerRecipe {
         module: "axe-core",
@@ -301,13 +309,13 @@ Names (default: all):
   etcd, etcd-benchmark, etcd-clients, etcd-e2e, etcd-client-rs, etcd-3.4,
   etcdctl-3.4, etcd-gateway-python, kubernetes, kubernetes-e2e,
   kubernetes-clients, coredns, containerd, nomad, oci-conformance, checker,
-  axe-core, restic, pebble
+  axe-core, restic, pebble, proxies
 ";
 
 /// Returns the names of the peers that tests need, the long ones included.
 pub fn names() -> BTreeSet<&'static str> {
     let names = PEERS.iter().map(|peer| peer.name);
-    names.filter(|name| *name != ETCD_BENCHMARK).collect()
+    names.filter(|name| ![ETCD_BENCHMARK, PROXIES].contains(name)).collect()
 }
 
 /// Returns the names of the peers that the usual tests need.
@@ -342,6 +350,11 @@ pub fn build_versions(names: &[&str], versions: PeerVersions) -> Result<PathBuf>
         peer.make(versions, &peers, &bin)?;
     }
     Ok(bin)
+}
+
+/// Returns a folder with the files of these packages of Debian, for a program that needs the libraries beside it.
+pub fn debian_files(packages: &[&str]) -> Result<PathBuf> {
+    debian::unpack(packages, None, &cargo::cache()?.join("peers").join(packages[0]))
 }
 
 impl PeerRecipe {

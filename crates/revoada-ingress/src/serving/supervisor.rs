@@ -4,7 +4,7 @@
 //! new process gets the table and then the sockets, and any other process retires. Clients that connect in between wait in
 //! the socket's queue. Every step can be repeated, so a node may end at any point.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::fs;
 use std::io;
@@ -157,8 +157,9 @@ impl<'a> Supervisor<'a> {
                     tracing::warn!(%error, "cannot pass a port to the ingress");
                 }
             }
-            // Clients are refused rather than left waiting.
-            None => self.sockets.clear(),
+            // Clients are refused rather than left waiting for a process that cannot start.
+            None if self.start_problem.is_some() => self.sockets.clear(),
+            None => {}
         }
         for link in self.links.iter_mut().filter(|link| link.is_connected()) {
             link.failures = if link.fetch_report().await.is_ok() {
@@ -266,7 +267,7 @@ impl<'a> Supervisor<'a> {
                 .iter()
                 .map(|route| &*route.id)
                 .chain(table.ports.iter().map(|port| &*port.id));
-            let ids: std::collections::BTreeSet<&str> = ids.chain([""]).collect();
+            let ids: BTreeSet<&str> = ids.chain([""]).collect();
             self.former_counters.retain(|id, _| ids.contains(&**id));
         }
         let mut sums = self.former_counters.clone();

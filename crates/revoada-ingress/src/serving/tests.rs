@@ -117,6 +117,16 @@ fn table(http: SocketAddr, replica: Option<(&str, SocketAddr)>) -> Option<ProxyT
     })
 }
 
+/// Waits until a port refuses connections. The child of another test has its socket between fork and exec.
+async fn until_closed(address: SocketAddr) {
+    let closed = async {
+        while TcpStream::connect(address).await.is_ok() {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    tokio::time::timeout(PATIENCE, closed).await.unwrap();
+}
+
 /// Returns the status of a request.
 async fn get(address: SocketAddr, path: &'static str) -> String {
     let (mut stream, mut response) = (TcpStream::connect(address).await.unwrap(), String::new());
@@ -149,7 +159,9 @@ async fn the_process_outlives_its_node_and_an_upgrade_lets_it_finish_its_request
 
     let node = TestNode::start(data, program(folder.path(), "second"), false);
     node.serving.set_table(table(http, None));
-    let status = node.until(|status| status.health_address.is_some()).await;
+    let status = node
+        .until(|status| status.is_running && status.problems.is_empty())
+        .await;
     assert_eq!(
         (node.pids().len(), status.replicas_in_use),
         (2, ["old".to_owned()].into())
@@ -159,7 +171,8 @@ async fn the_process_outlives_its_node_and_an_upgrade_lets_it_finish_its_request
     assert_eq!(held.await.unwrap(), "204");
     node.until(|status| status.replicas_in_use.is_empty()).await;
     node.disable().await;
-    assert!(node.pids().is_empty() && TcpStream::connect(http).await.is_err());
+    assert!(node.pids().is_empty());
+    until_closed(http).await;
     assert!(stored::load(&node.serving.0.folder).table.is_none());
 }
 
@@ -191,7 +204,7 @@ async fn a_taken_port_is_named_and_tried_again_and_a_crash_refuses_no_client() {
     assert_eq!(get(http, "/.well-known/acme-challenge/token").await, "200");
     node.exit().await;
     end_processes(&folder.path().join("node"), true).await;
-    assert!(TcpStream::connect(http).await.is_err());
+    until_closed(http).await;
 }
 
 #[tokio::test]

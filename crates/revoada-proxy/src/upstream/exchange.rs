@@ -161,7 +161,7 @@ impl Caller {
         }
         endpoint.note_reached();
         if !transport.is_http2 {
-            return Http1Connection::start(stream)
+            return Http1Connection::start(stream, !transport.is_shared)
                 .await
                 .map(Link::Http1)
                 .map_err(io::Error::other);
@@ -327,8 +327,8 @@ impl Body for ReplicaBody {
 
 impl Drop for ReplicaBody {
     fn drop(&mut self) {
-        if let Some((connection, worker)) = self.connection.take().zip(self.pool)
-            && connection.is_reusable()
+        if let Some((mut connection, worker)) = self.connection.take().zip(self.pool)
+            && connection.release()
         {
             self.lease.keep_http1(worker, connection);
         }

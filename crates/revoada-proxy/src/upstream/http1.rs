@@ -4,7 +4,7 @@
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use hyper::body::{Body as _, Frame, Incoming};
@@ -12,6 +12,7 @@ use hyper::client::conn::TrySendError;
 use hyper::client::conn::http1::{Builder, Connection, Parts, SendRequest};
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
+use tokio::task::coop::unconstrained;
 
 use super::stream::ReplicaStream;
 use crate::body::RequestBody;
@@ -33,10 +34,12 @@ pub struct SwitchedStream {
 }
 
 impl Http1Connection {
-    pub async fn start(stream: ReplicaStream) -> hyper::Result<Box<Self>> {
+    /// Starts HTTP on a stream. Requests without a body are cheaper to write from one buffer.
+    pub async fn start(stream: ReplicaStream, has_bodies: bool) -> hyper::Result<Box<Self>> {
         let mut builder = Builder::new();
         // Some servers know only the usual spelling of a header.
         builder.title_case_headers(true).max_buf_size(BUFFER_BYTES_MAX);
+        builder.writev(has_bodies);
         let (sender, connection) = builder.handshake(TokioIo::new(stream)).await?;
         Ok(Box::new(Self {
             sender,
@@ -49,10 +52,11 @@ impl Http1Connection {
         &mut self,
         request: Request<RequestBody>,
     ) -> Result<Response<Incoming>, TrySendError<Request<RequestBody>>> {
-        let mut response = pin!(self.sender.try_send_request(request));
+        // Only `drive` completes the response, so the task need not wake itself for it.
+        let mut response = pin!(unconstrained(self.sender.try_send_request(request)));
         poll_fn(|context| {
             self.drive(context);
-            response.as_mut().poll(context)
+            response.as_mut().poll(&mut Context::from_waker(Waker::noop()))
         })
         .await
     }
@@ -70,8 +74,10 @@ impl Http1Connection {
         Pin::new(body).poll_frame(context)
     }
 
-    /// Returns true if the last response was read to its end, and the server expects another request.
-    pub fn is_reusable(&self) -> bool {
+    /// Detaches it from this task, which its next request would otherwise wake. Returns true if the last response was read to
+    /// its end, and the server expects another request.
+    pub fn release(&mut self) -> bool {
+        self.drive(&mut Context::from_waker(Waker::noop()));
         self.running.is_some() && self.sender.is_ready()
     }
 
