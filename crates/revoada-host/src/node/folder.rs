@@ -45,6 +45,7 @@ const ENTRIES: &[&str] = &[
     "http.former.key",
     "http.key",
     "https.json",
+    "ingress",
     JobsConfig::FOLDER,
     "joined-at",
     "kubernetes",

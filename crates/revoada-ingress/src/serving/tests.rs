@@ -235,3 +235,9 @@ async fn a_program_that_cannot_start_is_reported() {
     );
     assert_eq!(node.serving.applied().await, Err(NotServing));
 }
+
+#[test]
+fn the_process_looks_for_the_sockets_that_the_agent_makes() {
+    assert_eq!(revoada_proxy::LENDER_SOCKET, revoada_agent::INGRESS_LENDER_SOCKET);
+    assert_eq!(revoada_proxy::RELAY_SOCKET, revoada_agent::INGRESS_RELAY_SOCKET);
+}
