@@ -8,6 +8,7 @@ mod ports;
 mod tunnel;
 mod tunnels;
 mod uplink;
+mod withdrawn;
 
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind, IoSlice};
@@ -24,6 +25,7 @@ use self::ports::Ports;
 use self::tunnel::Origin;
 use self::tunnels::Tunnels;
 use self::uplink::Uplink;
+use self::withdrawn::WithdrawnAddresses;
 use crate::channel;
 use crate::limits::{FRAME_BYTES_MAX, MESSAGE_BYTES_MAX, MTU, PORT_TURN_PACKETS, UPLINK_TURN_PACKETS};
 use crate::packet::{Addresses, Frame, VIRTIO_HEADER_BYTES};
@@ -107,6 +109,7 @@ pub(crate) struct Forwarder {
     table: SwitchTable,
     /// The entries that the present connection of the node has not named yet.
     unconfirmed: BTreeSet<EntryKey>,
+    withdrawn: WithdrawnAddresses,
     ports: Ports,
     tunnels: Tunnels,
     uplink: Uplink,
@@ -129,6 +132,7 @@ impl Forwarder {
             uplink: Uplink::new(&epoll, launch.listen, now),
             inbound: InboundPackets::new(launch.node),
             unconfirmed: BTreeSet::new(),
+            withdrawn: WithdrawnAddresses::default(),
             drops: DropCounts::default(),
             acknowledged: 0,
             reported: None,
@@ -223,7 +227,14 @@ impl Forwarder {
         }
         let frame = Frame::parse(bytes).ok_or(DropReason::Malformed)?;
         let Addresses { source, destination } = frame.addresses;
-        let node = self.table.route(self.launch.node, port, source, destination)?;
+        let route = self.table.route(self.launch.node, port, source, destination);
+        if route == Err(DropReason::Unreachable)
+            && self.withdrawn.is_gone(destination, self.now)
+            && let Some(reset) = frame.reset()
+        {
+            self.ports.write(port, &[IoSlice::new(&reset)])?;
+        }
+        let node = route?;
         if node != self.launch.node {
             return self.tunnels.send(&self.table, node, frame, &mut self.uplink, self.now);
         }
@@ -318,7 +329,8 @@ impl Forwarder {
             TableChange::Port(address, Some(_)) => self.ports.connect(*address, holder),
             TableChange::Port(address, None) => self.ports.remove(*address),
             _ if self.table.entry(key) == change => return,
-            _ => {}
+            TableChange::Endpoint(address, endpoint) => self.withdrawn.note(*address, endpoint.is_none(), self.now),
+            TableChange::Peer(..) => {}
         }
         self.table.apply(change);
         if let EntryKey::Peer(peer) = key {

@@ -7,6 +7,7 @@
 mod checksum;
 pub(crate) mod coalesce;
 pub(crate) mod probe;
+mod reset;
 mod segments;
 #[cfg(test)]
 mod tests;
@@ -27,6 +28,8 @@ const IP_VERSION_AND_LENGTH: u8 = 0x45;
 const PROTOCOL_TCP: u8 = 6;
 const TCP_HEADER_BYTES_MIN: usize = 20;
 const TCP_FIN: u8 = 0x01;
+const TCP_SYN: u8 = 0x02;
+const TCP_RST: u8 = 0x04;
 const TCP_PSH: u8 = 0x08;
 const TCP_ACK: u8 = 0x10;
 const TCP_CWR: u8 = 0x80;
@@ -36,6 +39,7 @@ mod at {
     pub const LENGTH: usize = 2;
     pub const ID: usize = 4;
     pub const FRAGMENT: usize = 6;
+    pub const TIME_TO_LIVE: usize = 8;
     pub const PROTOCOL: usize = 9;
     pub const IP_CHECKSUM: usize = 10;
     pub const SOURCE: usize = 12;
@@ -148,6 +152,11 @@ impl<'a> Frame<'a> {
     /// Returns the header and the packet, as another TUN device takes them.
     pub fn as_bytes(&self) -> &[u8] {
         self.bytes
+    }
+
+    /// Returns the frame that resets its TCP connection at the sender; none for other packets.
+    pub fn reset(&self) -> Option<Vec<u8>> {
+        reset::answer_to(&self.bytes[VIRTIO_HEADER_BYTES..])
     }
 
     /// Calls `send` with each of the packets that it stands for. They fit into the MTU, and have their checksums.

@@ -21,7 +21,7 @@ use rustix::process::{self, FlockType, Gid, Pid, Resource, Signal, Uid};
 use rustix::thread::{self, CapabilitySet, CapabilitySets};
 
 use crate::forwarder::Forwarder;
-use crate::protocol::SwitchLaunch;
+use crate::protocol::{PROTOCOL_VERSION, SwitchLaunch};
 use crate::wireguard::SwitchKey;
 use crate::{channel, journal};
 
@@ -109,7 +109,12 @@ fn forward(folder: &Path) -> io::Result<()> {
     let mut files = process::getrlimit(Resource::Nofile);
     files.current = files.maximum;
     let _ = process::setrlimit(Resource::Nofile, files);
-    let launch = serde_json::from_slice(&std::fs::read(folder.join(LAUNCH_FILE))?)?;
+    let launch: SwitchLaunch = serde_json::from_slice(&std::fs::read(folder.join(LAUNCH_FILE))?)?;
+    if launch.protocol != PROTOCOL_VERSION {
+        return Err(io::Error::other(
+            "the program's file has another version than the node: restart the node",
+        ));
+    }
     let listener = io::stdin().as_fd().try_clone_to_owned()?;
     let forwarder = Forwarder::start(launch, SwitchKey::read(folder)?, journal::read(folder), listener)?;
     give_up_privileges();

@@ -140,6 +140,8 @@ pub(crate) enum Initiator {
     Claims(PublicKey),
     /// It has to repeat the initiation with the cookie in this answer.
     NeedsCookie(Vec<u8>),
+    /// It does not know this switch's public key. Finding that out has cost next to nothing.
+    Stranger,
     Invalid,
 }
 
@@ -164,7 +166,7 @@ impl HandshakeGate {
                     Initiator::Claims(PublicKey(half.peer_static_public))
                 }),
             Err(TunnResult::WriteToNetwork(cookie)) => Initiator::NeedsCookie(cookie.to_vec()),
-            _ => Initiator::Invalid,
+            _ => Initiator::Stranger,
         }
     }
 

@@ -122,15 +122,19 @@ impl Tunnels {
         let peer = match DatagramKind::of(datagram).ok_or(DropReason::Malformed)? {
             DatagramKind::Indexed(index) => *self.indexes.get(&index).ok_or(DropReason::Malformed)?,
             DatagramKind::Initiation => {
-                self.handshakes_left = self.handshakes_left.checked_sub(1).ok_or(DropReason::Congested)?;
-                match (self.gate.examine(origin.address(), datagram), origin) {
+                let left = self.handshakes_left.checked_sub(1).ok_or(DropReason::Congested)?;
+                let initiator = self.gate.examine(origin.address(), datagram);
+                if matches!(initiator, Initiator::Claims(_) | Initiator::Invalid) {
+                    self.handshakes_left = left;
+                }
+                match (initiator, origin) {
                     (Initiator::Claims(key), _) => table.peer_with(key).ok_or(DropReason::Spoofed)?,
                     (Initiator::NeedsCookie(cookie), Origin::Udp(from)) => {
                         uplink.send(Destination::Udp(from), &cookie);
                         return Ok(None);
                     }
                     (Initiator::NeedsCookie(_), Origin::Tls) => return Err(DropReason::Congested),
-                    (Initiator::Invalid, _) => return Err(DropReason::Malformed),
+                    (Initiator::Stranger | Initiator::Invalid, _) => return Err(DropReason::Malformed),
                 }
             }
         };

@@ -135,6 +135,11 @@ proptest! {
         apply_damage(&mut frame, damage);
         frame.truncate(cut.map_or(frame.len(), |cut| cut.index(frame.len())));
         let addresses = Frame::parse(&mut frame).map(|frame| frame.addresses);
+        if let Some(reset) = Frame::parse(&mut frame).and_then(|frame| frame.reset()) {
+            let (packet, sent) = (&reset[VIRTIO_HEADER_BYTES..], addresses.unwrap());
+            let reversed = Addresses { source: sent.destination, destination: sent.source };
+            prop_assert!(has_valid_checksums(packet) && Addresses::parse(packet) == Some(reversed));
+        }
         let packets = packets_of(frame).unwrap_or_default();
         prop_assert!(packets.len() <= SEGMENTS_MAX);
         for packet in packets {

@@ -8,8 +8,8 @@
 
 mod rig;
 
-use std::io::{Read as _, Write as _};
-use std::net::{Ipv4Addr, UdpSocket};
+use std::io::{ErrorKind, Read as _, Write as _};
+use std::net::{Ipv4Addr, TcpStream, UdpSocket};
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::{Command, ExitCode};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -215,6 +215,17 @@ tests! {
             echo(&stream, MEGABYTE);
             is_done.store(true, Ordering::Relaxed);
         });
+    }
+
+    fn connections_to_an_address_that_has_left_the_table_are_reset(rig) {
+        let [client, server] = [1, 2].map(|node| rig.container(node, "shop"));
+        let mut stream = client.connect(&server);
+        rig.node(1).set_endpoint(server.address, None);
+        rig.report(1);
+        stream.write_all(b"anyone?").unwrap();
+        assert_eq!(stream.read(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionReset);
+        let refused = client.inside(|| TcpStream::connect((server.address, 80)));
+        assert_eq!(refused.unwrap_err().kind(), ErrorKind::ConnectionRefused);
     }
 
     fn a_switch_ends_when_its_node_and_its_holders_have(rig) {

@@ -144,7 +144,7 @@ impl Rig {
 
     pub fn report(&self, node: u16) -> SwitchReport {
         let handle = self.node(node);
-        self.wait(handle.settle()).unwrap();
+        eventually("the switch answers", || self.wait(handle.settle()).is_ok());
         handle.status().borrow().report.clone().unwrap_or_default()
     }
 
@@ -199,9 +199,11 @@ impl Rig {
         self.endpoints.insert(address, endpoint);
         for each in [1, 2].map(|each| self.node(each)) {
             each.replace_endpoints(self.endpoints.clone());
-            self.wait(each.settle()).unwrap();
+            eventually("the switch has the table", || self.wait(each.settle()).is_ok());
         }
-        self.wait(self.node(node).attach(address, &socket)).unwrap();
+        eventually("the switch has the port", || {
+            self.wait(self.node(node).attach(address, &socket)).is_ok()
+        });
         Container { address, holder }
     }
 

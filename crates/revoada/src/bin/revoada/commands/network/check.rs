@@ -35,7 +35,9 @@ pub async fn run(context: &CommandContext, arguments: &CheckArguments) -> Comman
     let node = arguments.node.as_deref();
     let check = context.call(async |client| client.check_network(node).await).await;
     let check = check.map_err(|error| match error.kind() {
-        ErrorKind::NotFound if node.is_none() => error.hint("only a cluster that runs jobs has this network"),
+        ErrorKind::NotFound if node.is_none() => {
+            error.hint("the check needs a cluster that runs jobs, and nodes of version 0.8.0 or later")
+        }
         _ => error,
     })?;
     let (device, is_wide) = (context.out.device(), context.out.is_wide());
