@@ -169,6 +169,11 @@ impl NodeAgent {
             let keep = futures::future::join(network::switch_feed::feed_switch(&shared), keep_gateway);
             shared.detached.run_until_cancelled(keep).await;
         }));
+        let shared = Arc::clone(&agent.shared);
+        agent.spawn(Box::pin(async move {
+            let keep = crate::node_ports::keep(&shared);
+            shared.detached.run_until_cancelled(keep).await;
+        }));
         for (id, stored) in stored {
             match stored.and_then(|stored| AllocationRunner::new(&agent.shared, stored)) {
                 Some(runner) => agent.add(runner),

@@ -29,6 +29,7 @@ mod helpers;
 mod hooks;
 mod machine_routes;
 mod network_view;
+mod node_ports;
 mod one_off;
 mod outbound;
 mod own_address;

@@ -9,7 +9,7 @@ use revoada_attest::NodeId;
 use revoada_core::keyspace::KeyspaceView;
 use revoada_core::resource::{self, ResourceRef};
 use revoada_jobspec::pod_identity;
-use revoada_nomad::{JobsCluster as _, WorkFailure};
+use revoada_nomad::{JobsCluster as _, JobsUnavailable, WorkFailure};
 use revoada_scheduler::{
     JobRecord, NetworkCommand, NetworkFeed, NetworkView, PodService, TaskGroup, WorkCommand, WorkId, WorkRefused,
     WorkState,
@@ -18,6 +18,7 @@ use tokio::sync::watch;
 
 use super::term::TermState;
 use crate::assignment::network_item;
+use crate::limits::CLUSTER_POLL_INTERVAL;
 use crate::message::{ServicesRequest, encode, read_json};
 use crate::roster::WorkRoster;
 
@@ -58,12 +59,19 @@ impl TermState {
         let request = read_json(body).await;
         let ServicesRequest { services, is_trial } =
             request.map_err(|error| WorkRefused::Invalid(error.to_string()))?;
-        let mut trial = WorkState::clone(&*self.newest().await?);
-        // The request may overtake the leader's own command, which follows the new feature level.
-        if trial.network_range().is_none() && self.is_upgraded() {
-            self.execute(WorkCommand::Network(NetworkCommand::Enable)).await?;
-            trial = WorkState::clone(&self.committed());
+        self.confirm().await?;
+        // The request may overtake the leader's own commands, which follow a new feature level and a deleted Service.
+        let is_settled = |state: &Arc<WorkState>| {
+            let view = self.settings.keyspace.view_at_hand();
+            (state.network_range().is_some() || !self.is_upgraded()) && deleted_services(state, &view).is_empty()
+        };
+        let mut states = self.states();
+        while !is_settled(&self.committed()) {
+            // Applying a deleted Service again settles it too, and commits nothing here.
+            let changed = tokio::time::timeout(CLUSTER_POLL_INTERVAL, states.changed()).await;
+            changed.unwrap_or(Ok(())).map_err(|_| JobsUnavailable)?;
         }
+        let mut trial = WorkState::clone(&self.committed());
         let (mut commands, mut changes) = (Vec::new(), Vec::new());
         for service in services {
             let (name, index) = (service.key.name.clone(), trial.index());
