@@ -8,6 +8,7 @@ mod costs;
 pub mod etcd;
 mod ingress;
 mod kubernetes;
+mod network;
 mod page;
 mod process;
 mod results;
@@ -70,6 +71,7 @@ const PARTS: &[(&str, BenchmarkPart)] = &[
     ("ingress", ingress::measure),
     ("steady", steady),
     ("kubernetes", kubernetes::measure),
+    ("network", network::measure),
     ("simulation", simulation),
     ("build", build::measure),
 ];

@@ -103,6 +103,8 @@ const KUBERNETES_CLIENTS: &str = "kubernetes-clients";
 pub const ETCD_BENCHMARK: &str = "etcd-benchmark";
 /// The name by which nginx, Caddy and Traefik are requested. Only benchmarks need them.
 pub const PROXIES: &str = "proxies";
+/// The name of wireguard-go, and of its program. Only benchmarks need it.
+pub const WIREGUARD: &str = "wireguard-go";
 /// The peers that only long tests need.
 const FOR_LONG_TESTS: [&str; 5] = [
     KUBERNETES_SUITE_NAME,
@@ -199,6 +201,7 @@ const PEERS: &[PeerRecipe] = &[
             "github.com/letsencrypt/pebble/v2/cmd/pebble-challtestsrv",
         ],
     ),
+    programs(WIREGUARD, WIREGUARD, &[WIREGUARD], &["golang.zx2c4.com/wireguard"]),
     programs("checker", "checker", &["checker"], &["revoada.dev/peers/checker"]),
     PeerRecipe {
         module: "etcd-e2e",
@@ -309,13 +312,15 @@ Names (default: all):
   etcd, etcd-benchmark, etcd-clients, etcd-e2e, etcd-client-rs, etcd-3.4,
   etcdctl-3.4, etcd-gateway-python, kubernetes, kubernetes-e2e,
   kubernetes-clients, coredns, containerd, nomad, oci-conformance, checker,
-  axe-core, restic, pebble, proxies
+  axe-core, restic, pebble, proxies, wireguard-go
 ";
 
 /// Returns the names of the peers that tests need, the long ones included.
 pub fn names() -> BTreeSet<&'static str> {
     let names = PEERS.iter().map(|peer| peer.name);
-    names.filter(|name| ![ETCD_BENCHMARK, PROXIES].contains(name)).collect()
+    names
+        .filter(|name| ![ETCD_BENCHMARK, PROXIES, WIREGUARD].contains(name))
+        .collect()
 }
 
 /// Returns the names of the peers that the usual tests need.
