@@ -12,6 +12,7 @@ mod nomad;
 mod pods;
 pub mod rig;
 mod stale;
+mod switches;
 mod switching;
 mod transfers;
 pub mod untrusted;

@@ -10,7 +10,7 @@ use super::rig::is_alive;
 use crate::support::{Machine, PATIENCE, Site, patient, until};
 
 /// Makes a cluster of one machine with the API nomad.
-fn first(site: &Site) -> Machine {
+pub fn first(site: &Site) -> Machine {
     let mut draft = prescribed_for("cluster-3m-nw", 4).unwrap();
     let region = "global".to_owned();
     draft.face = FabricFace::new(FaceSpec::Nomad { region });
