@@ -13,8 +13,8 @@ use revoada_net::backoff::Backoff;
 
 /// The time after a packet for which its path is watched.
 const WATCH_TIME: Duration = Duration::from_secs(3);
-/// The same for a peer that does not answer, because TCP retransmits at growing intervals.
-const SILENT_WATCH_TIME: Duration = Duration::from_secs(30);
+/// The same while that path does not answer, because TCP retransmits at growing intervals.
+const DOUBTFUL_WATCH_TIME: Duration = Duration::from_secs(30);
 /// The interval of probes.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval right after a probe without an answer, and the time from which TLS is tried.
@@ -44,7 +44,8 @@ pub(crate) struct DueMessages {
 #[derive(Debug)]
 pub(crate) struct PathChoice {
     path: Path,
-    has_udp_worked: bool,
+    /// The time of the last full-size answer over UDP.
+    udp_answered_at: Option<Instant>,
     used_at: Option<Instant>,
     /// The time of the first question since the last full-size answer over UDP.
     udp_asked_at: Option<Instant>,
@@ -63,7 +64,7 @@ impl PathChoice {
     pub const fn new() -> Self {
         Self {
             path: Path::Udp,
-            has_udp_worked: false,
+            udp_answered_at: None,
             used_at: None,
             udp_asked_at: None,
             asked_at: None,
@@ -84,7 +85,8 @@ impl PathChoice {
 
     /// Returns true while the path is watched.
     pub fn is_watched(&self, now: Instant) -> bool {
-        let time = self.asked_at.map_or(WATCH_TIME, |_| SILENT_WATCH_TIME);
+        let is_in_doubt = self.asked_at.is_some() || (self.path == Path::Udp && self.udp_asked_at.is_some());
+        let time = if is_in_doubt { DOUBTFUL_WATCH_TIME } else { WATCH_TIME };
         self.used_at.is_some() && !has_lasted(self.used_at, time, now)
     }
 
@@ -98,25 +100,29 @@ impl PathChoice {
         self.path == Path::Tls && has_lasted(self.udp_asked_at, REPORT_TIME, now) && !self.is_silent(now)
     }
 
-    /// Notes an authentic message of the peer.
+    /// Notes an authentic message of the peer. A switch without packets follows its peer to TLS, so that its first
+    /// acknowledgement is not lost.
     pub fn heard(&mut self, on: Path, now: Instant) {
-        if on == Path::Tls && (!self.has_udp_worked || has_lasted(self.udp_asked_at, LOSS_TIME, now)) {
+        let is_udp_confirmed = self
+            .udp_answered_at
+            .is_some_and(|at| now < at + PROBE_INTERVAL + LOSS_TIME);
+        if on == Path::Tls && !is_udp_confirmed {
             self.path = Path::Tls;
         }
     }
 
     /// Notes the answer to a probe or to a handshake.
     pub fn answered(&mut self, on: Path, is_full_size: bool, now: Instant) {
+        self.heard(on, now);
         if self.is_silent(now) {
-            // The peer was away, which says nothing about UDP.
+            // The peer may have been away, which is no reason to report UDP as blocked.
             self.udp_asked_at = None;
         }
         (self.asked_at, self.next_handshake) = (None, None);
         self.handshake_pauses.reset();
         if on == Path::Udp && is_full_size {
-            (self.path, self.has_udp_worked, self.udp_asked_at) = (Path::Udp, true, None);
+            (self.path, self.udp_answered_at, self.udp_asked_at) = (Path::Udp, Some(now), None);
         }
-        self.heard(on, now);
     }
 
     /// Returns the messages to send now.
@@ -218,6 +224,25 @@ mod tests {
     fn a_new_tunnel_without_udp_or_with_a_small_path_mtu_takes_tls_within_300_ms() {
         assert_eq!(Link::new().run(300, Passes::Tls, true), Path::Tls);
         assert_eq!(Link::new().run(400, Passes::SmallUdpAndTls, true), Path::Tls);
+    }
+
+    #[test]
+    fn the_first_answer_of_a_slow_tls_link_moves_the_packets_even_of_a_sender_that_pauses() {
+        let mut link = Link::new();
+        link.run(1_000, Passes::Everything, true);
+        link.run(1_500, Passes::Nothing, false);
+        assert_eq!(link.run(200, Passes::Tls, false), Path::Tls);
+    }
+
+    #[test]
+    fn a_switch_follows_its_peer_to_tls_unless_udp_has_just_answered() {
+        for (idle_ms, path) in [(0, Path::Udp), (10_000, Path::Tls)] {
+            let mut link = Link::new();
+            link.run(1_000, Passes::Everything, true);
+            link.run(idle_ms, Passes::Everything, false);
+            link.choice.heard(Path::Tls, link.now);
+            assert_eq!(link.choice.path(), path);
+        }
     }
 
     #[test]
