@@ -50,7 +50,8 @@ pub fn check_machine() -> Result<(), EngineError> {
 /// simply creates this value again. Every method is idempotent and cancel safe.
 ///
 /// For each copy, the node runs one loop: [`ensure`](Self::ensure), pass the status on to the leader, and wait for
-/// [`changed`](Self::changed) or for new orders. That loop has to keep running during all other calls.
+/// [`changed`](Self::changed) or for new orders. That loop has to keep running while the node mounts or unmounts.
+/// It has to end before the node stops the engine, or it would start another.
 #[derive(Debug, Clone)]
 pub struct CopyEngine {
     program: PathBuf,

@@ -83,7 +83,7 @@ impl Writer {
         (header.epoch, header.writer, header.state) = (epoch, Some(header.copy), CopyState::Whole { epoch });
         header.members.clone_from(&local.record.in_sync);
         header.members.insert(header.copy, header.image);
-        local.position = header.token;
+        (local.position, local.has_no_room_for_undo) = (header.token, false);
         local.sync_and_store(Then::Writer(epoch, WriterStep::EpochStored));
         local.disk.push(DiskTask::DiscardUndo, Then::Nothing);
         Self {

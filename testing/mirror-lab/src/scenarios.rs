@@ -178,7 +178,7 @@ fn growth(cluster: &Cluster, data: &Path) -> Result<()> {
 }
 
 fn failing_disks(cluster: &mut Cluster, data: &Path) -> Result<()> {
-    // A full disk does not matter to a copy, which has reserved its space.
+    // The disk stays full. The copy has reserved its space, so it can still follow, join and take over.
     let filler = File::create(cluster.machines[1].disk.join("filler"))?;
     let mut filled = 0;
     for step in [1 << 20, 4096] {
@@ -200,7 +200,7 @@ fn failing_disks(cluster: &mut Cluster, data: &Path) -> Result<()> {
     };
     has_problem(cluster, 1, "MiB free")?;
     cluster.commit(|committed| committed.record.grow(committed.record.size_bytes))?;
-    filler.set_len(0)?;
+    filler.sync_all()?;
     drop(filler);
     cluster.wait_for_members(&[0, 1])?;
 

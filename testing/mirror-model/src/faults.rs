@@ -55,7 +55,7 @@ impl World {
                 self.machines[any].disk.fails_until_ms = self.now_ms + self.chance.below(200);
                 "failing-disk"
             }
-            9 => {
+            9 if self.fills_disks => {
                 self.machines[any].disk.is_full_until_ms = until_ms;
                 "full-disk"
             }

@@ -44,7 +44,7 @@ pub fn run(seed: u64) -> Result<BTreeMap<&'static str, u64>, String> {
     };
     log.world.empties_disks = seed.is_multiple_of(4);
     for now_ms in (0..FAULTS_MS + HEALS_MS_MAX).step_by(STEP_MS as usize) {
-        if log.world.run_until(now_ms)? {
+        if log.world.run_until(now_ms)? || log.has_destroyed_all_copies() {
             return Ok(log.world.counts().clone());
         }
         log.carry(now_ms);
@@ -92,6 +92,14 @@ impl ModelLog {
         }
     }
 
+    /// Returns true if the operator has emptied one member's disk, and deleted the other copies before anybody noticed.
+    fn has_destroyed_all_copies(&self) -> bool {
+        let mut states = self.world.machines.iter().map(|machine| machine.disk.header.state);
+        self.world.counts().contains_key("emptied-disk")
+            && self.world.record().formatted
+            && states.all(|state| state.usable_epoch().is_none())
+    }
+
     fn reports(&self) -> Vec<CopyReport> {
         let running = self
             .world
@@ -123,12 +131,20 @@ impl ModelLog {
         } else if is_due(&mut self.chance) || (is_late && self.chance.one_in(500) && (has_no_member || self.is_stuck()))
         {
             let chosen = self.world.machines[self.chance.index(MACHINES)].disk.header.copy;
-            if record
-                .accept_loss(&self.reports(), Some(chosen).filter(|_| !is_late))
-                .is_err()
-            {
+            // Nobody chooses a copy whose disk is failing.
+            let reports = self.reports();
+            let is_failing = |report: &CopyReport| report.header.copy == chosen && report.problem.is_some();
+            if !is_late && reports.iter().any(is_failing) {
                 return;
             }
+            if record.accept_loss(&reports, Some(chosen).filter(|_| !is_late)).is_err() {
+                return;
+            }
+            self.world.fills_disks = false;
+            self.world
+                .machines
+                .iter_mut()
+                .for_each(|machine| machine.disk.is_full_until_ms = 0);
             self.world
                 .machines
                 .iter_mut()

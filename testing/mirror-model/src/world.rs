@@ -98,6 +98,8 @@ pub struct World {
     pub(crate) faults_until_ms: u64,
     /// The operator may empty disks. Only an accepted loss ends some of the states that follow.
     pub(crate) empties_disks: bool,
+    /// False once an operator has accepted a loss. A copy on a full disk gives up its undo log.
+    pub(crate) fills_disks: bool,
     events: BTreeMap<(u64, u64), Event>,
     counter: u64,
     oracle: Oracle,
@@ -121,6 +123,7 @@ impl World {
             requests: VecDeque::new(),
             faults_until_ms,
             empties_disks: false,
+            fills_disks: true,
             events: BTreeMap::new(),
             counter: 0,
             oracle: Oracle::new(),

@@ -3,7 +3,7 @@
 
 use revoada_mirror::planted::{Bug, plant};
 
-const SEEDS_MAX: u64 = 1_000;
+const SEEDS_MAX: u64 = 5_000;
 
 #[test]
 fn every_planted_bug_of_mirrored_volumes_is_found() {

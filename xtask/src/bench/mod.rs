@@ -12,6 +12,7 @@ mod network;
 mod page;
 mod process;
 mod results;
+mod volumes;
 
 use std::path::PathBuf;
 use std::process::Stdio;
@@ -72,6 +73,7 @@ const PARTS: &[(&str, BenchmarkPart)] = &[
     ("steady", steady),
     ("kubernetes", kubernetes::measure),
     ("network", network::measure),
+    ("volumes", volumes::measure),
     ("simulation", simulation),
     ("build", build::measure),
 ];

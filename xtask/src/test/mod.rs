@@ -39,6 +39,11 @@ pub fn install_tools() {
     tools::install();
 }
 
+/// Installs the programs that only the long tests use, such as PostgreSQL, where that is possible.
+pub fn install_long_tools() {
+    tools::install_missing(tools::LONG_TOOLS);
+}
+
 /// Names the release binary to tests that start processes of it.
 pub const BINARY: &str = "REVOADA_BIN";
 

@@ -30,7 +30,7 @@ const TESTS_ALONE: [&str; 4] = [
 ];
 
 /// The targets of the simulation. They run on virtual time, so a busy machine changes no result.
-const SIMULATION_TARGETS: [&str; 3] = ["bootstrap", "joins", "seeds"];
+const SIMULATION_TARGETS: [&str; 5] = ["bootstrap", "joins", "mirror", "mirror_seeds", "seeds"];
 
 /// The arguments of `cargo test` that compile every test, and every example as a test.
 const BUILD_ALL: [&str; 2] = ["--all-targets", "--no-run"];
@@ -165,7 +165,12 @@ impl CargoSuites {
 
     /// Runs the simulation with each planted bug, for which every crate is built once more.
     pub fn planted_bugs(&self, report: &mut TestRunReport) -> Result<()> {
-        let arguments = ["--features", "revoada-sim/planted", "--test", "planted"];
+        let arguments = [
+            "--features",
+            "revoada-sim/planted,mirror-model/planted",
+            "--test",
+            "planted",
+        ];
         suite(report, PLANTED_BUGS, lanes::in_spare_time(&self.command(&arguments)))
     }
 

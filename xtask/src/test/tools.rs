@@ -46,6 +46,7 @@ const TOOLS: &[SystemTool] = &[
     SystemTool::new("restic", "restic"),
     SystemTool::new("zstd", "zstd"),
     SystemTool::new("jq", "jq"),
+    SystemTool::new("resize2fs", "e2fsprogs"),
     SystemTool::new("minisign", "minisign"),
     SystemTool::new("python3", "python3"),
     SystemTool::new("nsenter", "util-linux"),

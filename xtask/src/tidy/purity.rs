@@ -21,7 +21,11 @@ struct ForbiddenNamesRule {
 
 const RULES: &[ForbiddenNamesRule] = &[
     ForbiddenNamesRule {
-        below: &["crates/revoada-core/", "crates/revoada-scheduler/"],
+        below: &[
+            "crates/revoada-core/",
+            "crates/revoada-scheduler/",
+            "crates/revoada-mirror/",
+        ],
         but: None,
         but_tests: true,
         names: &[
@@ -45,7 +49,7 @@ const RULES: &[ForbiddenNamesRule] = &[
             "fastrand",
             "chrono",
         ],
-        why: "core and the scheduler have no tasks, clocks, files, sockets, environment, unordered maps or randomness",
+        why: "the pure crates have no tasks, clocks, files, sockets, environment, unordered maps or randomness",
     },
     ForbiddenNamesRule {
         below: &["crates/revoada-liveness/"],

@@ -68,6 +68,8 @@ fn start(folder: &Path) -> io::Result<(Arc<Engine>, File)> {
         .open(folder.join(folder::ENGINE_LOCK))?;
     rustix::fs::fcntl_lock(&lock, FlockOperation::NonBlockingLockExclusive)
         .doing("lock the copy, which another engine serves")?;
+    // A folder needs a block, which a full disk would lack when this copy has to take over.
+    drop(fs::create_dir(folder.join(folder::MOUNT)));
     let engine = Engine::start(&folder, *orders)?;
     let socket = folder.join(folder::SOCKET);
     drop(fs::remove_file(&socket));
