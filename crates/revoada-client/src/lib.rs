@@ -27,6 +27,7 @@ mod failure;
 mod framed;
 pub mod frames;
 mod http;
+mod ingress;
 pub mod job_reports;
 pub mod login;
 pub mod message;

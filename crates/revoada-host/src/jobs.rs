@@ -16,6 +16,7 @@ use revoada_core::Digest;
 use revoada_core::declaration::{FaceSpec, UpstreamRegistry};
 use revoada_core::error::ErrorKind;
 use revoada_core::placement::NodeSite;
+use revoada_ingress::{IngressParts, IngressService};
 use revoada_jobs::{
     AgentSettings, AllocationHook, HostVolume, JobsService, JobsSettings, LeaderSettings, LoopbackRegistry, NOMAD_PATH,
     NodeAddress, WorkId, WorkRoster,
@@ -126,6 +127,30 @@ impl NodeJobs {
             service: Box::pin(JobsService::start(settings)).await.map_err(failed)?,
             listeners: Mutex::default(),
         })
+    }
+
+    /// Makes the subsystem that serves the routes of these jobs, and adds its metrics to the node's.
+    pub fn ingress(
+        &self,
+        node: &SubsystemContext<'_>,
+        host: &mut HostContext<'_>,
+    ) -> Result<IngressService, BootError> {
+        let program = own_program().map_err(|source| BootError::Folder {
+            verb: "run the ingress in",
+            path: node.folder.to_owned(),
+            source,
+        })?;
+        let parts = IngressParts {
+            name: host.options.config.name.clone(),
+            program,
+            roster: host.roster.clone(),
+            resources: host.resources.clone(),
+            jobs: self.service.clone(),
+        };
+        let ingress = IngressService::new(node, parts);
+        let (own, of_node) = (ingress.clone(), host.metrics.clone());
+        host.metrics = Arc::new(move || own.metrics() + &of_node());
+        Ok(ingress)
     }
 
     /// Returns the service, which knows the images that each node needs.

@@ -40,8 +40,13 @@ pub(crate) async fn start(
     #[cfg(feature = "jobs")]
     list.add_if(crate::network::start(node, host).await?);
     #[cfg(feature = "jobs")]
-    #[cfg_attr(not(feature = "content"), expect(unused_variables, reason = "only content uses it"))]
     let jobs = list.add_if(crate::jobs::NodeJobs::start(node, host).await?);
+    #[cfg(feature = "jobs")]
+    if let Some(jobs) = &jobs {
+        let ingress = list.add(jobs.ingress(node, host)?);
+        list.add(ingress.certificates());
+        list.add(ingress.floating_address());
+    }
     #[cfg(feature = "backup")]
     list.add(backups(node, host, content.as_deref(), jobs.as_deref()));
     #[cfg(all(feature = "content", feature = "jobs"))]

@@ -13,6 +13,7 @@ mod heartbeat;
 mod image_digests;
 mod image_names;
 mod images;
+mod ingress_resources;
 mod leader;
 mod limits;
 mod message;

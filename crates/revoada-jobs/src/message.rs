@@ -29,6 +29,8 @@ pub mod path {
     pub const RESOURCE: &str = "/resource";
     /// A [`ServicesRequest`](super::ServicesRequest), to the leader.
     pub const SERVICES: &str = "/services";
+    /// A Kubernetes Ingress, to the leader.
+    pub const INGRESS: &str = "/ingress-resource";
     /// Asks the leader for the node of the allocation in the body, to which the sender may connect directly.
     pub const LOCATE: &str = "/locate";
     /// Asks the leader for the images of the work of the node in the body.

@@ -22,6 +22,7 @@ use revoada_store::{
     WatchStream,
 };
 
+use crate::ingress_resources::IngressSubmission;
 use crate::leader::LeaderSettings;
 use crate::message::{ResourceJob, encode, path, post, read_body, read_json};
 use crate::pod_services::AppliedServices;
@@ -282,14 +283,23 @@ impl StoreBackend for RunningBackend {
     }
 
     async fn apply(&self, request: ApplyRequest) -> Result<Vec<ApplyResult>, StoreError> {
-        match request
+        let ingresses = request.resources.iter().enumerate();
+        let mut ingresses: Vec<_> = ingresses
+            .filter_map(|(at, one)| Some((at, IngressSubmission::of(one)?)))
+            .collect();
+        ingresses.retain(|_| self.support() == PodSupport::Full);
+        Box::pin(self.service.try_ingresses(&ingresses)).await?;
+        ingresses.retain(|_| !request.dry_run);
+        let results = match request
             .resources
             .iter()
             .any(|resource| self.is_work(resource) || self.is_service(resource))
         {
-            true => Box::pin(self.apply_work(request)).await,
-            false => self.inner.apply(request).await,
-        }
+            true => Box::pin(self.apply_work(request)).await?,
+            false => self.inner.apply(request).await?,
+        };
+        Box::pin(self.service.record_ingresses(ingresses, &results)).await?;
+        Ok(results)
     }
 
     async fn get(&self, reference: &ResourceRef, options: ReadOptions) -> Result<StoredResource, StoreError> {

@@ -146,7 +146,8 @@ impl JobsService {
         range.conflict_with(&own.name, &agent.fingerprint().borrow())
     }
 
-    pub(crate) fn is_leader_upgraded(&self) -> bool {
+    /// Returns true if the leader has said that the cluster has feature level 7.
+    pub fn is_leader_upgraded(&self) -> bool {
         self.0
             .link
             .is_leader_upgraded

@@ -24,6 +24,7 @@ mod networks;
 mod paths;
 mod ports;
 mod project;
+mod routes;
 mod scheduling;
 pub mod secrets;
 mod shared_networks;
@@ -76,6 +77,8 @@ pub struct ComposeCluster {
     /// The cluster has feature level 7. Before that, some nodes may ignore the protocols of ports, the option `cpus`, and
     /// the options with which mounts get files.
     pub is_upgraded: bool,
+    /// The ingress is enabled, so published ports are open on every node.
+    pub has_ingress: bool,
 }
 
 /// The job of a Compose file. It has no source: the file may hold more than the job, such as comments and other profiles.

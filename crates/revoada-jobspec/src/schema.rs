@@ -179,6 +179,8 @@ const GROUP: BlockSchema = &[
     field("ReschedulePolicy", "reschedule", Block(RESCHEDULE), ""),
     field("EphemeralDisk", "ephemeral_disk", Block(DISK), "{}"),
     field("Update", "update", Block(UPDATE), ""),
+    field("UpdateOrder", "", Text, ABSENT),
+    field("Ingress", "", Block(INGRESS), ABSENT),
     field("Migrate", "migrate", Block(MIGRATE), ""),
     field("Networks", "network", Blocks(NETWORK), ""),
     field("Connectivity", "", Block(CONNECTIVITY), ABSENT),
@@ -194,6 +196,13 @@ const GROUP: BlockSchema = &[
     field("MaxClientDisconnect", "max_client_disconnect", Span, "null"),
     field("Scaling", "scaling", Block(SCALING), ""),
     field("Consul", "consul", Block(CONSUL), "{}"),
+];
+
+const INGRESS: BlockSchema = &[
+    field("Ports", "", Texts, ABSENT),
+    field("Labels", "", TextMap, ABSENT),
+    field("Exposed", "", Texts, ABSENT),
+    field("ProxyProtocol", "", Flag, ""),
 ];
 
 const CONSUL: BlockSchema = &[field("Namespace", "namespace", Text, "")];

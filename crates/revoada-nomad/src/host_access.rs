@@ -33,10 +33,14 @@ struct StartedJob {
 }
 
 impl StartedJob {
-    fn of(job: &JobSpec, explanation: &'static str) -> Self {
+    fn of(state: &WorkState, job: &JobSpec, explanation: &'static str) -> Self {
+        let mut options = host_options(job);
+        if state.has_ingress() {
+            options.extend(revoada_scheduler::routes_of_job(job).host_options());
+        }
         Self {
             job: job.key(),
-            options: host_options(job),
+            options,
             explanation,
         }
     }
@@ -46,14 +50,14 @@ impl StartedJob {
 fn fallback(state: &WorkState, job: &NamespacedName, except: Option<u64>) -> Option<StartedJob> {
     let mut versions = state.versions_of(job);
     let stable = versions.rfind(|version| version.stable && !version.stop && Some(version.version) != except)?;
-    Some(StartedJob::of(&stable.job, BY_AUTO_REVERT))
+    Some(StartedJob::of(state, &stable.job, BY_AUTO_REVERT))
 }
 
 /// Returns a version that is submitted, and the one to which its deployment may revert.
 fn submitted(state: &WorkState, job: &JobSpec) -> Vec<StartedJob> {
     let mut updates = job.task_groups.iter().filter_map(|group| group.update.as_ref());
     let reverts = updates.any(|update| update.auto_revert);
-    let mut started = vec![StartedJob::of(job, "")];
+    let mut started = vec![StartedJob::of(state, job, "")];
     started.extend(reverts.then(|| fallback(state, &job.key(), None)).flatten());
     started
 }
@@ -74,7 +78,7 @@ fn scaling_starts(state: &WorkState, job: &JobSpec, group: &str, count: u32) -> 
 fn started_by(state: &WorkState, command: &WorkCommand) -> Vec<StartedJob> {
     let newest_if = |job: &NamespacedName, starts: &dyn Fn(&JobSpec) -> bool| {
         let version = state.newest_version(job).filter(|version| starts(&version.job));
-        Vec::from_iter(version.map(|version| StartedJob::of(&version.job, "")))
+        Vec::from_iter(version.map(|version| StartedJob::of(state, &version.job, "")))
     };
     let newest = |job: &NamespacedName| newest_if(job, &|_| true);
     let version = |job: &NamespacedName, number: u64| state.get::<JobVersion>(&(job.clone(), number));
@@ -98,7 +102,7 @@ fn started_by(state: &WorkState, command: &WorkCommand) -> Vec<StartedJob> {
             .map(|user| NamespacedName::new(&volume.namespace, user.job));
         let versions = keys.filter_map(|job| state.newest_version(&job).filter(|version| !version.stop));
         versions
-            .map(|version| StartedJob::of(&version.job, BY_VOLUME))
+            .map(|version| StartedJob::of(state, &version.job, BY_VOLUME))
             .collect()
     };
     match command {
@@ -111,7 +115,7 @@ fn started_by(state: &WorkState, command: &WorkCommand) -> Vec<StartedJob> {
         } => {
             // The groups that are kept come from the newest version, and run again if that is stopped.
             let newest = state.newest_version(job).filter(|_| *keeps_migrated);
-            let kept = newest.map(|newest| StartedJob::of(&newest.job, ""));
+            let kept = newest.map(|newest| StartedJob::of(state, &newest.job, ""));
             let old = version(job, *number).map_or_else(Vec::new, |old| submitted(state, &old.job));
             old.into_iter().chain(kept).collect()
         }
@@ -121,7 +125,7 @@ fn started_by(state: &WorkState, command: &WorkCommand) -> Vec<StartedJob> {
             version: number,
             stable,
         } => {
-            let marked = version(job, *number).map(|marked| StartedJob::of(&marked.job, ""));
+            let marked = version(job, *number).map(|marked| StartedJob::of(state, &marked.job, ""));
             let next = (!stable).then(|| fallback(state, job, Some(*number))).flatten();
             marked.into_iter().chain(next).collect()
         }
@@ -149,7 +153,7 @@ fn started_by(state: &WorkState, command: &WorkCommand) -> Vec<StartedJob> {
             let Some(stopped) = state.get::<Allocation>(allocation) else {
                 return Vec::new();
             };
-            let own = state.version_of(stopped).map(|own| StartedJob::of(&own.job, ""));
+            let own = state.version_of(stopped).map(|own| StartedJob::of(state, &own.job, ""));
             newest(&stopped.job).into_iter().chain(own).collect()
         }
         WorkCommand::PutVariable { key, .. } | WorkCommand::DeleteVariable { key, .. } => {
@@ -164,6 +168,7 @@ fn started_by(state: &WorkState, command: &WorkCommand) -> Vec<StartedJob> {
         }
         // These start nothing, or only finish what a permitted request has begun.
         WorkCommand::Deregister { .. }
+        | WorkCommand::Ingress(_)
         | WorkCommand::Pause { pause: true, .. }
         | WorkCommand::Network(_)
         | WorkCommand::PutNamespace(_)
@@ -221,7 +226,7 @@ impl NomadCall {
         allocation: &Allocation,
     ) -> Result<Option<NomadPermission>, NomadRefusal> {
         let started = match state.version_of(allocation) {
-            Some(version) => StartedJob::of(&version.job, ""),
+            Some(version) => StartedJob::of(state, &version.job, ""),
             None => StartedJob {
                 job: allocation.job.clone(),
                 options: vec!["the job was purged, so its options are unknown".to_owned()],

@@ -25,6 +25,9 @@ use crate::{nodes, render};
 const IMAGE_VOLUMES_BIND: &str = "from now on, a service whose image declares a volume stays on the node that has it; \
     `revoada volume list` shows them, and `x-revoada: { image_volumes: discard }` lets a service move without that data";
 
+/// The most warnings about the routes of one job.
+const ROUTE_WARNINGS_MAX: usize = 100;
+
 /// A request with a job.
 struct SubmittedJob {
     /// The job's key; if it is not valid, the key that it asks for.
@@ -92,6 +95,19 @@ fn require_pool(state: &WorkState, job: &JobDocument) -> Result<(), NomadRefusal
     Err(NomadRefusal::of_server(ErrorKind::Invalid, text))
 }
 
+/// Says which routes of a job answer 503, and why. Until the ingress is enabled, its labels may be meant for another proxy.
+fn route_warnings(state: &WorkState, job: &JobDocument) -> Vec<String> {
+    let routes = state.has_ingress().then(|| revoada_scheduler::routes_of_job(job));
+    let warnings = routes
+        .unwrap_or_default()
+        .warnings()
+        .into_iter()
+        .take(ROUTE_WARNINGS_MAX);
+    warnings
+        .map(|text| text.replace(revoada_core::text::is_hidden, " "))
+        .collect()
+}
+
 fn warnings_text(warnings: &[String]) -> String {
     let list = warnings.join("\n* ");
     match warnings.len() {
@@ -130,6 +146,7 @@ pub(crate) async fn register(call: &mut NomadCall, body: Body, path_id: Option<&
     let standing = call.authorize(AuditedChange::of_job(verb.name(), &key), needed).await?;
     let AdmittedJob { job, mut warnings } = submitted.admitted?;
     require_pool(&before, &job)?;
+    warnings.extend(route_warnings(&before, &job));
     let create_namespace = fields.flag("CreateNamespace")? && before.get::<JobNamespace>(&key.namespace).is_none();
     if create_namespace {
         let needed = NomadPermission::on_own_namespace(AccessVerb::Create, &key.namespace);
@@ -159,6 +176,7 @@ pub(crate) async fn register(call: &mut NomadCall, body: Body, path_id: Option<&
         preserve_counts: fields.flag("PreserveCounts")?,
         create_namespace,
         resource: None,
+        has_host_access: NomadPermission::host_access(&key.namespace).is_granted(&standing),
         author: call.caller.user().to_string(),
     };
     let outcome = call.execute(WorkCommand::Register(registration)).await?;
@@ -181,8 +199,9 @@ pub(crate) async fn plan(call: &mut NomadCall, body: Body, path_id: &str) -> Nom
     let verbs = [verb_of(&state, &submitted.key), AccessVerb::Get];
     let needed = verbs.map(|verb| NomadPermission::on_job(verb, JOBS, &submitted.key));
     call.require_all(&needed).await?;
-    let AdmittedJob { job, warnings } = submitted.admitted?;
+    let AdmittedJob { job, mut warnings } = submitted.admitted?;
     require_pool(&state, &job)?;
+    warnings.extend(route_warnings(&state, &job));
     let job = call.cluster().with_image_digests(job).await?;
     let (with_diff, now_ns, index) = (submitted.fields.flag("Diff")?, call.cluster().now_ns(), state.index());
     let plan = move || plan_of(&state, job, with_diff, now_ns);

@@ -206,6 +206,8 @@ pub enum WorkCommand {
     DeleteNamespace(String),
     /// Changes the records of the network between containers.
     Network(super::NetworkCommand),
+    /// Changes the records of the ingress.
+    Ingress(super::IngressCommand),
     /// Changes the records of volumes.
     Volume(VolumeCommand),
     /// Begins, advances or ends the move or import of a volume.
@@ -229,6 +231,8 @@ pub struct JobRegistration {
     pub create_namespace: bool,
     /// The resource that it runs. A registration of an older revision of it changes nothing.
     pub resource: Option<JobResource>,
+    /// The user has the permission for host access in its namespace, which some routes need.
+    pub has_host_access: bool,
     /// The user.
     pub author: String,
 }

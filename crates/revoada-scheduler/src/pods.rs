@@ -36,6 +36,9 @@ impl JobSpec {
         if self.task_groups.iter().any(|group| self.kind_of(group) != self.kind) {
             return Some("global services beside replicated ones");
         }
+        if (self.task_groups.iter()).any(|group| group.ingress.is_some() || !group.update_order.is_empty()) {
+            return Some("routes or an order of updates");
+        }
         let is_grpc = |check: &ServiceCheck| check.kind == "grpc";
         let has_grpc = |services: &[ServiceSpec]| services.iter().any(|service| service.checks.iter().any(is_grpc));
         let has_terms = |constraints: &[NodeConstraint]| constraints.iter().any(|one| one.operand == MATCHES_OPERATOR);

@@ -405,6 +405,9 @@ pub struct Allocation {
     pub migrate: bool,
     /// Its stop does not wait for `shutdown_delay`.
     pub no_shutdown_delay: bool,
+    /// Its part in the ingress.
+    #[serde(skip_serializing_if = "crate::AllocationIngress::is_empty")]
+    pub ingress: crate::AllocationIngress,
     /// The allocation that it replaces.
     pub previous: Option<WorkId>,
     /// The allocation that replaces it.

@@ -26,11 +26,13 @@ pub enum WorkTable {
     Claims = b'c',
     Deployments = b'd',
     Evaluations = b'e',
+    Ingress = b'i',
     Jobs = b'j',
     PodServices = b'k',
     Leases = b'l',
     Nodes = b'n',
     Volumes = b'o',
+    Routes = b'r',
     Namespaces = b's',
     Transfers = b't',
     Versions = b'v',
@@ -129,6 +131,8 @@ pub struct WorkState {
     drawn: u64,
     /// Number of writes since the load, in which a record counts once for each index.
     written: u64,
+    ingress: RecordTable<crate::IngressRecord>,
+    routes: RecordTable<crate::RouteRecord>,
     jobs: RecordTable<JobRecord>,
     versions: RecordTable<JobVersion>,
     evaluations: RecordTable<JobEvaluation>,
@@ -226,6 +230,8 @@ records! {
     NetworkSettings: Network network, () = |_settings| ();
     AddressLease: Leases leases, core::net::Ipv4Addr = |lease| lease.address;
     PodService: PodServices pod_services, NamespacedName = |service| service.key.clone();
+    crate::IngressRecord: Ingress ingress, () = |_settings| ();
+    crate::RouteRecord: Routes routes, revoada_routes::RouteOwner = |record| record.owner.clone();
     DataClaim: Claims claims, DataClaimKey = |claim| claim.key.clone();
     VolumeRecord: Volumes volumes, VolumeKey = |volume| volume.key.clone(), volumes_by_node by key.node;
     VolumeTransfer: Transfers transfers, WorkId = |transfer| transfer.id;

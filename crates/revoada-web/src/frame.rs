@@ -41,9 +41,10 @@ struct PageFrame<'a> {
     body: String,
 }
 
-const SECTIONS: [(&str, &str); 6] = [
+const SECTIONS: [(&str, &str); 7] = [
     ("Overview", "/ui/"),
     ("Jobs", "/ui/jobs"),
+    ("Routes", "/ui/routes"),
     ("Volumes", "/ui/volumes"),
     ("Events", "/ui/events"),
     ("Resources", "/ui/resources"),
@@ -59,6 +60,7 @@ fn view_at<'a>(visit: &'a PageVisit, path: &str) -> (&'static str, BoxFuture<'a,
         "/ui/jobs" => ("Jobs", Box::pin(views::jobs::show(visit))),
         "/ui/job" => ("Jobs", Box::pin(views::job::show(visit))),
         "/ui/log" => ("Jobs", Box::pin(views::log::show(visit))),
+        "/ui/routes" => ("Routes", Box::pin(views::routes::show(visit))),
         "/ui/volumes" => ("Volumes", Box::pin(views::volumes::show(visit))),
         "/ui/resources" => ("Resources", Box::pin(views::resources::show(visit))),
         "/ui/resource" => ("Resources", Box::pin(views::resource::show(visit))),

@@ -47,6 +47,7 @@ const TOOLS: &[SystemTool] = &[
     SystemTool::new("zstd", "zstd"),
     SystemTool::new("jq", "jq"),
     SystemTool::new("resize2fs", "e2fsprogs"),
+    SystemTool::new("curl", "curl"),
     SystemTool::new("minisign", "minisign"),
     SystemTool::new("python3", "python3"),
     SystemTool::new("nsenter", "util-linux"),

@@ -160,7 +160,9 @@ impl AllocationRunner {
 
     /// Waits for the end of an allocation that is stopping.
     async fn wait_for(&self, other: &Self, role: &str) {
-        if other.read(&|board| board.is_ending() && !board.progress.is_over) {
+        // One that is withdrawn from the ingress begins to stop a little later.
+        let is_withdrawn = |board: &super::AllocationBoard| board.context.allocation.desired == DesiredStatus::Stop;
+        if other.read(&|board| (board.is_ending() || is_withdrawn(board)) && !board.progress.is_over) {
             let waiting = event(
                 "Waiting",
                 &format!("Waiting for {role} {} to terminate", other.id.short()),

@@ -20,6 +20,11 @@ use crate::driver::RunningTask;
 /// The pause before a driver is asked again about a task that it has not confirmed.
 const CONFIRMATION_PAUSE: Duration = Duration::from_millis(500);
 
+/// Time for which a container may listen on other ports, but not on the one that a route leads to.
+const WRONG_PORT_PATIENCE: Duration = Duration::from_secs(60);
+/// Time for which it may listen on no port at all.
+const NO_PORT_PATIENCE: Duration = Duration::from_secs(300);
+
 /// The conditions of a verdict.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct HealthRule {
@@ -91,6 +96,22 @@ fn failed_check(board: &AllocationBoard) -> Option<&CheckResult> {
     results.find(|result| !result.is_ignored && matches!(result.status, CheckStatus::Failure | CheckStatus::Warning))
 }
 
+/// Returns a port that the ingress needs, and on which nothing listens; 0 for any port.
+fn missing_port(board: &AllocationBoard) -> Option<u16> {
+    board.context.allocation.ingress.missing_port(&board.listening)
+}
+
+fn describe_missing_port(board: &AllocationBoard) -> String {
+    let open: Vec<String> = board.listening.iter().map(u16::to_string).collect();
+    match (missing_port(board), open.join(", ")) {
+        (Some(0) | None, _) => "A route leads to the container, but it listens on no port".to_owned(),
+        (Some(port), open) if open.is_empty() => {
+            format!("A route leads to port {port}, but the container listens on no port except on localhost")
+        }
+        (Some(port), open) => format!("A route leads to port {port}, but the container listens only on {open}"),
+    }
+}
+
 /// Returns the tasks that are marked as running; none if this agent has not found one of them yet.
 pub(super) fn tasks_to_confirm(board: &AllocationBoard) -> Option<Vec<RunningTask>> {
     let running = board
@@ -112,12 +133,14 @@ pub(super) struct HealthWatch {
     working: Option<(u64, Instant)>,
     /// The time since which its tasks run and a check fails.
     failing_since: Option<Instant>,
+    /// The time at which it gives up waiting for a port, and whether other ports listen.
+    port_deadline: Option<(Instant, bool)>,
     /// The last time at which its tasks are known to have been alive.
     confirmed: Option<Instant>,
 }
 
 impl HealthWatch {
-    /// Gives the verdict if it is due. Returns true if it did.
+    /// Gives the verdict if it is due. Returns true if it has changed the board.
     pub fn check(&mut self, board: &mut AllocationBoard, now: Instant) -> bool {
         let Some(rule) = HealthRule::of(board).filter(|_| board.progress.is_admitted || board.has_failed()) else {
             *self = Self::default();
@@ -132,6 +155,9 @@ impl HealthWatch {
             };
         }
         let works = tasks_work(board) && (board.checks_pass() || !rule.needs_checks);
+        let missing = missing_port(board).filter(|_| works);
+        let has_noted = self.await_port(board, missing, now);
+        let works = works && missing.is_none();
         let unbroken = self.working.filter(|(known, _)| *known == restarts);
         self.working = works.then(|| unbroken.unwrap_or((restarts, now)));
         let is_failing = tasks_work(board) && !works && failed_check(board).is_some();
@@ -140,7 +166,7 @@ impl HealthWatch {
         let healthy = !board.has_failed() && (has_lasted || board.is_dead());
         if !healthy && !board.has_failed() {
             let Some(message) = self.reason_to_give_up(board, restarts, now) else {
-                return false;
+                return has_noted;
             };
             board.note_all(&event("Alloc Unhealthy", &message));
         }
@@ -151,6 +177,23 @@ impl HealthWatch {
         });
         *self = Self::default();
         true
+    }
+
+    /// Keeps the deadline for a port that is missing. Returns true if it has told the user what the allocation waits for.
+    fn await_port(&mut self, board: &mut AllocationBoard, missing: Option<u16>, now: Instant) -> bool {
+        let has_others = !board.listening.is_empty();
+        let running = self.port_deadline.filter(|(_, known)| *known == has_others);
+        let patience = if has_others {
+            WRONG_PORT_PATIENCE
+        } else {
+            NO_PORT_PATIENCE
+        };
+        self.port_deadline = missing.map(|_| running.unwrap_or((now + patience, has_others)));
+        let is_news = missing.is_some() && running.is_none() && has_others;
+        if is_news {
+            board.note_all(&event("Waiting", &describe_missing_port(board)));
+        }
+        is_news
     }
 
     /// Returns the reason why an allocation that is not healthy yet is unhealthy now.
@@ -165,6 +208,9 @@ impl HealthWatch {
             let colon = if output.is_empty() { "" } else { ": " };
             let patience = duration_text(rule.check_patience?);
             return Some(format!("The health check has failed for {patience}{colon}{output}"));
+        }
+        if let Some((deadline, _)) = self.port_deadline {
+            return (now >= deadline.min(since + rule.healthy_deadline)).then(|| describe_missing_port(board));
         }
         let subject = if tasks_work(board) && self.working.is_none() {
             "Checks not passing"
@@ -209,6 +255,7 @@ impl HealthWatch {
         let times = [
             self.healthy_at(),
             self.check_fails_at(),
+            self.port_deadline.map(|(deadline, _)| deadline),
             Some(since + rule.healthy_deadline),
         ];
         times.into_iter().flatten().min()

@@ -169,7 +169,7 @@ impl AllocationRunner {
         let ending = match allocation.state.status {
             ClientStatus::Lost => Some(AllocationEnding::Lost),
             status if status.is_terminal() => Some(AllocationEnding::Withdrawn),
-            _ => (allocation.desired == DesiredStatus::Stop).then_some(AllocationEnding::Stopped),
+            _ => allocation.is_due_to_stop().then_some(AllocationEnding::Stopped),
         };
         self.board.send_if_modified(|board| {
             let before = (board.is_assigned.replace(true), board.progress.ending);

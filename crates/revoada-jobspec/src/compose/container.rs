@@ -56,14 +56,18 @@ const CHECK_TIMEOUT_NS: u64 = 30 * SECOND_NS;
 const SERVICE_NAME_BYTES_MAX: usize = 63;
 
 /// Reads the ports of a service.
-pub fn published_ports(service: &ComposeSection<'_>, is_upgraded: bool) -> Vec<PublishedPort> {
+pub fn published_ports(service: &ComposeSection<'_>, cluster: &super::ComposeCluster) -> Vec<PublishedPort> {
     // Documentation: the services of a project reach every port of each other.
     service.get("expose").texts();
     if matches!(service.get("network_mode").text(), Some("host" | "none")) {
         service.ignore("ports", " with this network_mode");
         return Vec::new();
     }
-    ports::published(&service.get("ports"), is_upgraded)
+    ports::published(
+        &service.get("ports"),
+        super::routes::entries_on_host(service, cluster),
+        cluster,
+    )
 }
 
 /// Returns the task of a service, without its mounts and resources.

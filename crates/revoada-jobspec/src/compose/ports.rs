@@ -29,9 +29,26 @@ pub struct PublishedPort {
     address: Option<IpAddr>,
     /// The cluster knows only the addresses that `HostNetwork` names.
     is_approximate: bool,
+    /// The ingress opens it, and not the container's engine.
+    pub is_on_every_node: bool,
 }
 
 impl PublishedPort {
+    /// Returns the port in the container, unless that is only for UDP.
+    pub fn tcp_target(&self) -> Option<u16> {
+        (self.protocol != Some(PortProtocol::Udp)).then_some(self.target)
+    }
+
+    /// Returns it in the syntax of `x-ports`, if it is open on every node.
+    pub fn ingress_entries(&self) -> Vec<String> {
+        let is_open =
+            |protocol: &PortProtocol| self.is_on_every_node && self.protocol.is_none_or(|own| own == *protocol);
+        let protocols = [PortProtocol::Tcp, PortProtocol::Udp].into_iter().filter(is_open);
+        protocols
+            .map(|protocol| format!("{}:{}/{}", self.host, self.target, protocol.name()))
+            .collect()
+    }
+
     /// Returns true if it is open on every address of another port.
     fn has_addresses_of(&self, other: &Self) -> bool {
         match (self.address, other.address) {
@@ -94,12 +111,17 @@ pub fn add_to(group: &mut Value, ports: &[PublishedPort], is_global: bool) {
     }
 }
 
-/// Reads `ports`. See [`super::ComposeCluster::is_upgraded`].
-pub fn published(ports: &ComposeField<'_>, is_upgraded: bool) -> Vec<PublishedPort> {
-    let mut all: Vec<PublishedPort> = Vec::new();
+/// Reads `ports`, and the entries of `x-ports` that end in `@host`.
+pub fn published<'a>(
+    ports: &ComposeField<'a>,
+    on_host: Vec<ComposeField<'a>>,
+    cluster: &super::ComposeCluster,
+) -> Vec<PublishedPort> {
+    let (mut all, is_upgraded) = (Vec::<PublishedPort>::new(), cluster.is_upgraded);
     let until = " until `revoada upgrade finish` has run";
-    for item in ports.items() {
+    for item in ports.items().into_iter().chain(on_host) {
         for mut port in entry(&item).unwrap_or_default() {
+            port.is_on_every_node &= cluster.has_ingress;
             if !is_upgraded {
                 ports.warn(format!("each port is open for both TCP and UDP{until}"));
                 (port.protocol, port.is_approximate) = (None, true);
@@ -153,7 +175,10 @@ pub fn published(ports: &ComposeField<'_>, is_upgraded: bool) -> Vec<PublishedPo
 fn labelled(ports: Vec<PublishedPort>) -> Vec<PublishedPort> {
     let mut all: Vec<PublishedPort> = Vec::new();
     for mut port in ports {
-        let is_twin = |other: &&mut PublishedPort| other.has_mapping_of(&port) && other.address == port.address;
+        let is_twin = |other: &&mut PublishedPort| {
+            other.has_mapping_of(&port)
+                && (other.address, other.is_on_every_node) == (port.address, port.is_on_every_node)
+        };
         if let Some(twin) = all.iter_mut().find(is_twin) {
             twin.protocol = None;
             continue;
@@ -183,6 +208,7 @@ struct PortEntry<'a> {
     host: &'a str,
     target: &'a str,
     protocol: &'a str,
+    mode: &'a str,
 }
 
 fn entry(item: &ComposeField<'_>) -> Option<Vec<PublishedPort>> {
@@ -193,8 +219,9 @@ fn entry(item: &ComposeField<'_>) -> Option<Vec<PublishedPort>> {
     expand(item, &parts).map_err(|why| item.refuse(why)).ok()
 }
 
-/// Splits `[[ADDRESS:]HOST:]TARGET[/PROTOCOL]`.
+/// Splits `[[ADDRESS:]HOST:]TARGET[/PROTOCOL][@MODE]`.
 fn short_form(text: &str) -> PortEntry<'_> {
+    let (text, mode) = text.strip_suffix("@host").map_or((text, ""), |rest| (rest, "host"));
     let (ports, protocol) = text.split_once('/').unwrap_or((text, ""));
     let mut parts = ports.rsplitn(3, ':');
     let mut next = || parts.next().unwrap_or_default();
@@ -203,15 +230,17 @@ fn short_form(text: &str) -> PortEntry<'_> {
         host: next(),
         address: next(),
         protocol,
+        mode,
     }
 }
 
 fn long_form<'a>(item: &ComposeField<'a>) -> Option<PortEntry<'a>> {
     let section = item.section();
     let text = |key| section.get(key).text().unwrap_or_default();
-    // Two of these are documentation, and `mode` matters only to Swarm.
-    let _ = (text("name"), text("app_protocol"), text("mode"));
+    // These are documentation.
+    let _ = (text("name"), text("app_protocol"));
     Some(PortEntry {
+        mode: text("mode"),
         address: text("host_ip"),
         host: text("published"),
         protocol: text("protocol"),
@@ -236,6 +265,7 @@ fn expand(item: &ComposeField<'_>, entry: &PortEntry<'_>) -> Result<Vec<Publishe
         protocol: Some(protocol),
         address,
         is_approximate: false,
+        is_on_every_node: host != 0 && address.is_none() && entry.mode != "host",
     };
     if matches!(entry.host, "" | "0") {
         return Ok(targets.map(|target| port((0, target))).collect());

@@ -76,7 +76,7 @@ pub fn translate(
     let declared = ProjectNetworks::read(&top.get("networks"), name, input.cluster.is_upgraded);
     let services = top.get("services");
     let enabled = open_services(&services, &model.enabled_services(input.profiles));
-    let is_stack = swarm::is_stack(&top.field, &enabled);
+    let is_stack = swarm::is_stack(&top.field, &enabled, input.cluster.has_ingress);
     let networks = SharedNetworks::read(&enabled);
     let relations = ServiceRelations::read(&services, &enabled, &networks);
     let mut storage = ProjectStorage::new(input, name, variables, binary_files, &top);
@@ -90,7 +90,8 @@ pub fn translate(
         let group_name = group_name(service);
         let path = secrets_path(name, &self::group_name(networks.owner_of(service)));
         let mounts = ServiceMounts::read(&mut storage, section, volumes, service, &path);
-        let ports = container::published_ports(section, input.cluster.is_upgraded);
+        let mut ports = container::published_ports(section, input.cluster);
+        let ingress = super::routes::take(section, input.cluster, &mut ports);
         let mut task = container::task(input, variables, section, &group_name, &ports);
         if let Some(items) = mounts.add_to(&mut task) {
             if path.len() > VARIABLE_PATH_BYTES_MAX {
@@ -113,6 +114,8 @@ pub fn translate(
         if discards_image_volumes(&own) {
             group["Meta"][META_IMAGE_VOLUMES] = "discard".into();
         }
+        own.get("proxy_protocol").flag();
+        group["Ingress"] = ingress;
         super::backup::add(&own.get("backup"), &mut task);
         let role = ServiceRole {
             is_awaited: relations.is_awaited(service),

@@ -46,9 +46,9 @@ pub struct ServiceRole {
 /// Completes the group and the task of a service, and returns the type of job that it needs.
 pub fn add(service: &ComposeSection<'_>, role: ServiceRole, group: &mut Value, task: &mut Value) -> &'static str {
     let deploy = service.get("deploy").section();
-    deploy.ignore("labels rollback_config", "");
-    // It is read with the networks.
-    deploy.get("endpoint_mode");
+    deploy.ignore("rollback_config", "");
+    // These are read with the networks and with the routes.
+    let _ = (deploy.get("endpoint_mode"), deploy.get("labels"));
     let mode = deploy.get("mode").parsed("replicated or global", |text| match text {
         "replicated" => Some("service"),
         "global" => Some("system"),
@@ -79,7 +79,11 @@ pub fn add(service: &ComposeSection<'_>, role: ServiceRole, group: &mut Value, t
             deploy.ignore("update_config", ": another service waits for its exit");
             json!({"MaxParallel": 0})
         }
-        false => update(service, &deploy.get("update_config").section()),
+        false => {
+            let config = deploy.get("update_config").section();
+            add_order(&config, role, group);
+            update(service, &config)
+        }
     };
     group["Migrate"] = json!({"MinHealthyTime": HEALTHY_AFTER_NS});
     mode
@@ -237,8 +241,16 @@ fn add_restarts(
     mode == "fail"
 }
 
+fn add_order(config: &ComposeSection<'_>, role: ServiceRole, group: &mut Value) {
+    if !role.is_upgraded {
+        return config.ignore("order", " until `revoada upgrade finish` has run");
+    }
+    let known = |text: &str| matches!(text, "start-first" | "stop-first").then(|| text.to_owned());
+    group["UpdateOrder"] = config.get("order").parsed("start-first or stop-first", known).into();
+}
+
 fn update(service: &ComposeSection<'_>, config: &ComposeSection<'_>) -> Value {
-    config.ignore("delay max_failure_ratio order", "");
+    config.ignore("delay max_failure_ratio", "");
     let check = service.get("healthcheck");
     let attempts = check.child("retries").count().filter(|count| *count > 0);
     let attempts = u64::from(attempts.unwrap_or(CHECK_RETRIES).min(u16::MAX.into()));

@@ -100,6 +100,7 @@ fn join(service: &ComposeSection<'_>, mut guest: Value, owner: &str, group: &mut
     if guest["Meta"][META_IMAGE_VOLUMES] != group["Meta"][META_IMAGE_VOLUMES] {
         (keys.child("x-revoada")).warn(format!("has no effect: image_volumes of {owner} counts for both"));
     }
+    super::routes::join(guest["Ingress"].take(), group);
     let mut task = guest["Tasks"][0].take();
     task["Lifecycle"] = json!({"Hook": "poststart", "Sidecar": true});
     task["Meta"][META_RESTART] = guest["Meta"][META_RESTART].take();

@@ -16,7 +16,7 @@ const SWARM_KEYS: [&str; 6] = [
 const ADVISED_KEYS: [&str; 3] = ["placement", "update_config", "rollback_config"];
 
 /// Returns true if a file has a key that only Swarm knows. It warns of what follows from that.
-pub fn is_stack(file: &ComposeField<'_>, services: &[(&str, ComposeSection<'_>)]) -> bool {
+pub fn is_stack(file: &ComposeField<'_>, services: &[(&str, ComposeSection<'_>)], has_ingress: bool) -> bool {
     let networks = file.child("networks").entries().into_iter();
     let drivers = networks.map(|(_, network)| network.child("driver"));
     let deploys = services.iter().map(|(_, service)| service.field.child("deploy"));
@@ -41,7 +41,7 @@ pub fn is_stack(file: &ComposeField<'_>, services: &[(&str, ComposeSection<'_>)]
     for (_, ComposeSection { field, .. }) in services {
         lacks_policy |= field.value["restart"].is_null() && field.value["deploy"]["restart_policy"].is_null();
         for port in field.child("ports").items() {
-            if port.value["mode"] == "ingress" {
+            if port.value["mode"] == "ingress" && !has_ingress {
                 (port.child("mode")).warn("the port is published only on the nodes that run the service");
             }
         }

@@ -2,6 +2,7 @@ mod loading;
 mod mounts;
 mod networks;
 mod reference;
+mod routes;
 mod values;
 
 use std::fs;

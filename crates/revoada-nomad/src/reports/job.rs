@@ -39,7 +39,7 @@ pub(super) fn report(
     let (mut groups, mut found) = (Vec::new(), Vec::new());
     for group in &spec.task_groups {
         let own = by_group.get(&*group.name).copied().unwrap_or_default();
-        let report = group_report(job, version, group, own);
+        let report = group_report(state, job, version, group, own);
         if !version.stop {
             found.extend(problems::of_allocations(&report, own));
             found.extend(problems::of_placement(
@@ -124,7 +124,13 @@ fn current_allocations<'a>(state: &'a WorkState, job: &JobRecord, version: &JobV
     all
 }
 
-fn group_report(job: &JobRecord, version: &JobVersion, group: &TaskGroup, own: &[AllocationReport]) -> GroupReport {
+fn group_report(
+    state: &WorkState,
+    job: &JobRecord,
+    version: &JobVersion,
+    group: &TaskGroup,
+    own: &[AllocationReport],
+) -> GroupReport {
     let summary = job.summary.get(&group.name).cloned().unwrap_or_default();
     let count = |accepts: fn(&AllocationReport) -> bool| own.iter().filter(|one| accepts(one)).count() as u64;
     let replicas = match version.job.is_per_node(&group.name) {
@@ -137,6 +143,10 @@ fn group_report(job: &JobRecord, version: &JobVersion, group: &TaskGroup, own: &
     };
     let running = own.iter().filter(|one| one.state == ReplicaState::Running);
     let addresses = running.flat_map(|one| &one.ports).map(|port| port.endpoint.clone());
+    let addresses = state
+        .ingress_addresses(&job.key, &group.name)
+        .into_iter()
+        .chain(addresses);
     GroupReport {
         name: group.name.clone(),
         count: group.count.into(),

@@ -113,6 +113,7 @@ impl WorkState {
                 check_index,
             } => self.put_variable(key, items, check_index)?,
             WorkCommand::DeleteVariable { key, check_index } => self.delete_variable(&key, check_index)?,
+            WorkCommand::Ingress(command) => self.run_ingress_command(command)?,
             WorkCommand::PutNamespace(namespace) => self.put_namespace(namespace)?,
             WorkCommand::DeleteNamespace(name) => self.delete_namespace(&name)?,
             WorkCommand::Network(command) => self.run_network_command(command)?,

@@ -52,6 +52,7 @@ impl WorkState {
             self.remove::<JobVersion>(&(key.clone(), number));
         }
         self.remove::<JobRecord>(key);
+        self.forget_routes(&crate::route_owner(revoada_routes::OwnerKind::Job, key));
         self.memory.system_jobs.remove(key);
         self.memory.service_readers.remove(key);
         self.memory.mark(key, EvaluationCause::DEREGISTER);

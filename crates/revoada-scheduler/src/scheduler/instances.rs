@@ -32,6 +32,8 @@ pub(super) struct GroupInstance {
     /// The allocation that should run. One that has ended keeps the place until it is replaced.
     pub main: Option<Arc<Allocation>>,
     pub canary: Option<Arc<Allocation>>,
+    /// The allocation that runs on until the main one is healthy, in an update that starts first.
+    pub outgoing: Option<Arc<Allocation>>,
     /// The newest stopped allocation that waits for its replacement.
     pub previous: Option<Arc<Allocation>>,
     /// The stopped allocations that may still run, also those of a purged job.
@@ -171,6 +173,8 @@ impl JobPass<'_> {
             let instance = instances.entry(instance_of(allocation)).or_default();
             let place = if allocation.canary {
                 &mut instance.canary
+            } else if allocation.next.is_some() {
+                &mut instance.outgoing
             } else {
                 &mut instance.main
             };
@@ -238,7 +242,9 @@ impl JobPass<'_> {
         };
         let deployment = self.join_deployment(&main.group);
         let (version, evaluation, time_ns) = (self.version.version, self.evaluation, self.state.now_ns());
+        let ingress = self.state.ingress_of_new(&self.version, pass.group);
         instance.main = Some(self.state.change_allocation(&main, |allocation| {
+            allocation.ingress = ingress;
             (allocation.job_version, allocation.evaluation) = (version, evaluation);
             if deployment.is_some() {
                 allocation.deployment = deployment;
@@ -314,7 +320,10 @@ impl JobPass<'_> {
             self.queue(name, Some(ResourceAmount::default()));
             return PlacementResult::Queued;
         }
-        if let Some(old) = &order.replaced {
+        if self.starts_first(pass, instance, order) {
+            instance.outgoing.clone_from(&order.replaced);
+            self.awaits_health = true;
+        } else if let Some(old) = &order.replaced {
             self.stop(
                 pass,
                 instance,
@@ -497,6 +506,7 @@ impl JobPass<'_> {
             disk_mb: group.ephemeral_disk.size_mb,
             ports,
             address,
+            ingress: self.state.ingress_of_new(&order.version, group),
             previous: previous.map(|previous| previous.id),
             reschedules: history.unwrap_or_default(),
             create_ns: now_ns,

@@ -155,6 +155,7 @@ impl JobPass<'_> {
 
     fn finish(mut self) -> JobPlan {
         let allocations: Vec<Arc<Allocation>> = self.state.allocations_of_job(&self.key).cloned().collect();
+        self.limit_withdrawals(&allocations);
         self.finish_evaluation();
         self.finish_deployment(&allocations);
         self.write_job(&allocations);

@@ -123,6 +123,8 @@ pub(crate) struct SchedulerMemory {
     pub(super) system_jobs: OrdSet<NamespacedName>,
     /// The jobs of which a version has templates that ask for services.
     pub(super) service_readers: OrdSet<NamespacedName>,
+    /// The routes that each owner of a [`crate::RouteRecord`] asks for.
+    pub(super) routes: OrdMap<revoada_routes::RouteOwner, Arc<revoada_routes::RouteSet>>,
     pub(super) draining: OrdSet<WorkId>,
     /// The draining nodes whose allocations have changed.
     pub(super) marked_drains: OrdSet<WorkId>,
@@ -232,6 +234,7 @@ impl WorkState {
         for version in records.all::<JobVersion>() {
             self.note_version(version);
         }
+        self.derive_routes();
         let draining = records.all::<WorkNode>().filter(|node| node.drain.is_some());
         self.memory.marked_drains = draining.map(|node| node.id).collect();
         let shedding = records.all::<WorkNode>().filter(|node| node.sheds_allocations());
@@ -274,6 +277,7 @@ impl WorkState {
         let (id, node) = (allocation.id, allocation.node);
         let before = self.get::<Allocation>(&id).cloned();
         if let Some(before) = &before {
+            self.note_withdrawal(before, &mut allocation);
             if **before == allocation {
                 return before.clone();
             }

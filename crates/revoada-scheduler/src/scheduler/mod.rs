@@ -20,6 +20,8 @@ mod evaluations;
 mod fallback;
 mod garbage;
 mod host_paths;
+mod ingress_replicas;
+mod ingress_routes;
 mod instances;
 mod job_pass;
 mod memory;
@@ -32,6 +34,7 @@ mod replicas;
 mod reports;
 mod reschedule;
 mod sanitize;
+mod start_first;
 mod submissions;
 mod system_jobs;
 mod transfers;
@@ -125,6 +128,8 @@ impl WorkState {
         let (mut trial, key) = (self.clone(), job.key());
         let registration = JobRegistration {
             job,
+            // A plan starts nothing.
+            has_host_access: true,
             ..JobRegistration::default()
         };
         trial.execute(WorkCommand::Register(registration), now_ns)?;

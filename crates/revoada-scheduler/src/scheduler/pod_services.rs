@@ -79,6 +79,8 @@ impl WorkState {
         let ports = &self.memory.sums.ports;
         if ports.is_node_port(number) {
             return Some("another Service".to_owned());
+        } else if self.ports_of_ingress().contains(&number) {
+            return Some("the ingress".to_owned());
         }
         self.all::<WorkNode>().find_map(|node| {
             let (name, machine) = (&node.name, &node.fingerprint);

@@ -197,6 +197,9 @@ impl WorkState {
     pub(super) fn assign_ports(&mut self, address: &str, requests: &[PortRequest]) -> Vec<AllocatedPort> {
         let mut ports: Vec<AllocatedPort> = Vec::with_capacity(requests.len());
         let mut taken = self.memory.sums.ports.reserved_on(address);
+        if requests.iter().any(|request| request.value == 0) {
+            taken.extend(self.ports_of_ingress());
+        }
         for request in requests {
             let value = match request.value {
                 0 => self.draw_port(address, &taken),

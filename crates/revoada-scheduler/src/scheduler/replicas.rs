@@ -46,6 +46,7 @@ impl JobPass<'_> {
             pinned: BTreeSet::new(),
         };
         for (&index, instance) in &mut replicas.instances {
+            self.resolve_outgoing(&mut replicas.pass, instance);
             self.resolve_canary(&mut replicas.pass, instance);
             if self.is_outdated(&mut replicas.pass, instance) {
                 replicas.outdated.push(index as u32);

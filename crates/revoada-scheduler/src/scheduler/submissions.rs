@@ -165,6 +165,7 @@ impl WorkState {
         self.note_version(&version);
         self.put(version);
         self.put(job);
+        self.follow_routes(&key);
         if before.is_none() {
             self.count_child(&key, None, JobStatus::Pending);
         }
@@ -221,12 +222,13 @@ impl WorkState {
             && job.kind == JobType::Service
             && job.task_groups.iter().any(|group| keeps_image_volumes(&job, group));
         let is_changed = self.submit_if_changed(JobVersion {
-            job,
+            job: job.clone(),
             author,
             payload: newest.as_ref().map(|newest| newest.payload.clone()).unwrap_or_default(),
             source: source.clone(),
             ..JobVersion::default()
         });
+        self.admit_routes(&job, newest.as_deref(), registration.has_host_access)?;
         if let Some(newest) = newest.filter(|_| !is_changed && source.is_some()) {
             self.put(JobVersion {
                 source,

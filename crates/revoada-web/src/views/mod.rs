@@ -18,4 +18,5 @@ pub mod overview;
 mod problems;
 pub mod resource;
 pub mod resources;
+pub mod routes;
 pub mod volumes;

@@ -7,6 +7,7 @@ mod data;
 mod exclusive;
 mod global_services;
 mod host_paths;
+mod ingress;
 mod network;
 mod network_properties;
 mod node_changes;

@@ -22,7 +22,7 @@ struct CommandGroup {
 const GROUPS: [CommandGroup; 8] = [
     CommandGroup {
         title: "Applications",
-        common: "deploy ps logs exec run port-forward job secret image apply",
+        common: "deploy ps logs exec run port-forward ingress job secret image apply",
         rare: "",
     },
     CommandGroup {

@@ -6,6 +6,7 @@ mod deploy;
 mod drains;
 mod exclusive;
 mod files;
+mod ingress;
 mod mistakes;
 mod monitoring;
 mod nomad;

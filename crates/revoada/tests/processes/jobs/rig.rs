@@ -242,10 +242,24 @@ pub fn succeeds(output: Output) -> String {
     printed(&output)
 }
 
+/// Kills the ingress process of a node. It needs a runtime of its own, because that of the test cannot be blocked on.
+fn end_ingress(folder: &std::path::Path) {
+    let runtime = || {
+        tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .unwrap()
+    };
+    std::thread::scope(|scope| {
+        scope.spawn(|| runtime().block_on(revoada_ingress::serving::end_processes(folder, false)));
+    });
+}
+
 impl Drop for JobsRig {
     fn drop(&mut self) {
         for node in &mut self.cluster.nodes {
             node.kill();
+            end_ingress(&node.config.folder);
             if let Err(error) = revoada_agent::kill_tasks(&node.config.folder.join(JobsConfig::FOLDER), false) {
                 eprintln!("tasks of {} are left behind: {error}", node.name());
             }

@@ -117,6 +117,11 @@ pub async fn run(context: &CommandContext, arguments: &ApplyArguments) -> Comman
             context.out.warn(&warning);
         }
     }
+    Box::pin(super::ingress::warnings::warn_of_ingresses(
+        context,
+        &documents.resources,
+    ))
+    .await;
     files::keep_drop_in_names(context, &mut documents.resources).await;
     let total = documents.resources.len() + documents.compose.len();
     if if_revision.is_some() && total != 1 {

@@ -240,6 +240,8 @@ Examples:
     Content(commands::content::ContentArguments),
     /// Saves, inspects and restores snapshots
     Snapshot(commands::snapshot::SnapshotArguments),
+    /// Serves applications on every node, by name and with HTTPS
+    Ingress(commands::ingress::IngressArguments),
     /// Backs up and restores the cluster with volumes and images
     Backup(commands::backup::BackupArguments),
     /// Copies resources between backends, or imports keys from etcd

@@ -31,6 +31,7 @@ pub mod guard;
 pub mod health;
 pub mod history;
 pub mod image;
+pub mod ingress;
 pub mod init;
 pub mod install;
 mod installation;
@@ -106,6 +107,7 @@ pub async fn run(context: &CommandContext, command: CliCommand) -> CommandOutcom
         CliCommand::Start(one) => Box::pin(async move { process::start(context, &one).await }),
         CliCommand::Apply(arguments) => Box::pin(async move { apply::run(context, &arguments).await }),
         CliCommand::Deploy(arguments) => Box::pin(async move { deploy::run(context, &arguments).await }),
+        CliCommand::Ingress(arguments) => Box::pin(ingress::run(context, arguments)),
         CliCommand::Image(arguments) => Box::pin(image::run(context, arguments)),
         CliCommand::Get(arguments) => Box::pin(get::run(context, arguments)),
         CliCommand::List(arguments) => Box::pin(list::run(context, arguments)),

@@ -64,6 +64,7 @@ pub async fn end_tasks(node: &Path, gently: bool) -> Result<(), CliError> {
     let released = revoada_floating::end_keeper(&node.join(revoada_floating::FLOATING_FOLDER)).await;
     released
         .map_err(|error| CliError::because(ErrorKind::Unavailable, "cannot give up the floating address", &error))?;
+    revoada_ingress::serving::end_processes(node, gently).await;
     let folder = node.join(JobsConfig::FOLDER);
     let message = format!("cannot stop the tasks in {}", folder.display());
     let ended = tokio::task::spawn_blocking(move || revoada_agent::kill_tasks(&folder, gently)).await;

@@ -5,7 +5,8 @@
 mod build;
 mod discovery;
 mod rollback;
-mod switch_on;
+mod routes;
+pub mod switch_on;
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -81,7 +82,7 @@ pub struct DeployArguments {
 struct DeployedService {
     name: String,
     running: u64,
-    /// Its published ports on the nodes.
+    /// Its routes, and its published ports on the nodes.
     addresses: Vec<String>,
 }
 
@@ -150,7 +151,10 @@ pub async fn run(context: &CommandContext, arguments: &DeployArguments) -> Comma
     });
     let Some(failure) = failure else {
         // The application is healthy, whatever becomes of this read.
-        let services = services(context, &named).await.unwrap_or_default();
+        let mut services = services(context, &named).await.unwrap_or_default();
+        if cluster.has_ingress {
+            Box::pin(routes::add_addresses(context, &named, &mut services)).await;
+        }
         report["services"] = json!(services);
         context.out.value(&report, || {
             let table = service_table(&services).render(context.out.device());

@@ -20,6 +20,7 @@ pub async fn ask(context: &CommandContext, named: &NamedJob) -> Result<ComposeCl
         is_upgraded: level >= Some(UPGRADED.number()),
         ..ComposeCluster::default()
     };
+    cluster.has_ingress = cluster.is_upgraded && crate::commands::ingress::status(context).await?.enabled;
     if let Some(job) = named.find(context).await? {
         let tasks = job.task_groups.iter().flat_map(|group| &group.tasks);
         cluster

@@ -61,10 +61,17 @@ pub async fn submit(
     } else {
         unplaced(context, named, &answer).await
     };
+    let of_wildcards = Box::pin(crate::commands::ingress::warnings::of_wildcards(
+        context,
+        named,
+        &prepared.job,
+    ))
+    .await;
     let mut warnings: Vec<&str> = prepared
         .warnings
         .iter()
         .chain(&scaled_down)
+        .chain(&of_wildcards)
         .map(String::as_str)
         .chain(answer.warnings())
         .collect();

@@ -69,6 +69,15 @@ pub fn preparation(allocation: &Allocation) -> String {
     }
 }
 
+/// Describes an allocation that runs, and is not healthy yet.
+pub fn running(allocation: &Allocation) -> String {
+    let waiting = own_events(allocation).last().filter(|event| event.kind == "Waiting");
+    waiting.map_or_else(
+        || "running".to_owned(),
+        |event| format!("running. {}", event.display_message),
+    )
+}
+
 /// Returns the last lines of the failing task's stdout, and then of its stderr; none that the user may not read.
 pub async fn last_lines(context: &CommandContext, job: &NamedJob, allocation: &Allocation) -> Vec<String> {
     let Some((task, _)) = worst_task(allocation) else {

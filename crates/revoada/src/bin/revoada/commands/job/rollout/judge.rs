@@ -13,7 +13,7 @@ use revoada_scheduler::{JobDocument, JobType, META_DEPENDS_ON, TaskGroup};
 use tokio::time::Instant;
 
 use super::RolloutWatch;
-use super::explanation::{failed_check, last_crash, preparation, subject};
+use super::explanation::{failed_check, last_crash, preparation, running, subject};
 
 /// Time for the scheduler to act on a failed replica before the command does.
 const SCHEDULER_GRACE: Duration = Duration::from_secs(2);
@@ -327,7 +327,7 @@ impl RolloutJudge {
             ReplicaCondition::Unready if self.job.group(&one.task_group).is_some_and(has_checks) => {
                 "running, waiting for its health check".to_owned()
             }
-            ReplicaCondition::Unready | ReplicaCondition::Working => "running".to_owned(),
+            ReplicaCondition::Unready | ReplicaCondition::Working => running(one),
         };
         let mut lines: Vec<_> = self.current(snapshot).map(|one| (subject(one), state(one))).collect();
         lines.sort();

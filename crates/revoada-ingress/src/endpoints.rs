@@ -1,0 +1,290 @@
+//! The replicas to which a route leads.
+//!
+//! A replica gets requests while it should run, its checks pass and its port listens. A route never leads to a port of a
+//! machine unless the replica owns that port, or runs in the machine's network by the permission for host access.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use revoada_proxy::{Replica, ReplicaAddress};
+use revoada_routes::{AuthServer, BackendPort, OwnerKind, RouteOwner, several_ports};
+use revoada_scheduler::{
+    Allocation, DesiredStatus, JobRecord, JobVersion, NamespacedName, PodService, PortProtocol, TaskGroup, WorkNode,
+    WorkNodeStatus, WorkState,
+};
+
+/// The replicas of a service.
+#[derive(Debug, Default)]
+pub(crate) struct ServiceEndpoints {
+    pub ready: Vec<Replica>,
+    /// Number of those that should be ready.
+    pub wanted: u32,
+    /// The reason why one is not.
+    pub obstacle: Option<String>,
+    /// Waiting for a replica would not help.
+    pub is_hopeless: bool,
+}
+
+/// An allocation that should run.
+struct RunningReplica<'a> {
+    allocation: &'a Allocation,
+    version: &'a JobVersion,
+    group: &'a TaskGroup,
+}
+
+/// Finds replicas in one state.
+pub(crate) struct EndpointFinder<'a> {
+    state: &'a WorkState,
+    ports_of_nodes: BTreeSet<u16>,
+}
+
+/// Returns true if a task of a group has the network of its machine.
+fn has_host_network(group: &TaskGroup) -> bool {
+    group.tasks.iter().any(|task| {
+        !matches!(&*task.driver, "docker" | "podman")
+            || task.config.get("network_mode").is_some_and(|mode| mode == "host")
+    })
+}
+
+impl ServiceEndpoints {
+    fn hopeless(reason: String) -> Self {
+        Self {
+            obstacle: Some(reason),
+            is_hopeless: true,
+            ..Self::default()
+        }
+    }
+
+    fn add(&mut self, allocation: &Allocation, address: Result<ReplicaAddress, String>) {
+        // During an update, an instance may have two allocations.
+        self.wanted += u32::from(allocation.next.is_none() && !allocation.canary);
+        let id = allocation.id.to_string();
+        match address {
+            Ok(address) => self.ready.push(Replica { id, address }),
+            Err(reason) => drop(self.obstacle.get_or_insert(reason)),
+        }
+    }
+}
+
+impl<'a> EndpointFinder<'a> {
+    pub fn new(state: &'a WorkState) -> Self {
+        let ports_of_nodes = state.ports_of_nodes();
+        Self { state, ports_of_nodes }
+    }
+
+    fn replicas_of(&self, job: &NamespacedName) -> impl Iterator<Item = RunningReplica<'a>> {
+        let state = self.state;
+        state
+            .allocations_of_job(job)
+            .filter_map(move |allocation: &Arc<Allocation>| {
+                let version = state.version_of(allocation)?;
+                let group = version.job.group(&allocation.group)?;
+                let mut services = group
+                    .services
+                    .iter()
+                    .chain(group.tasks.iter().flat_map(|task| &task.services));
+                // Such tags keep a canary out of the routes.
+                let is_hidden = allocation.canary && services.any(|service| !service.canary_tags.is_empty());
+                let should_run = allocation.desired == DesiredStatus::Run && !allocation.state.status.is_terminal();
+                (should_run && !is_hidden).then_some(RunningReplica {
+                    allocation,
+                    version,
+                    group,
+                })
+            })
+    }
+
+    fn jobs_in(&self, namespace: &str) -> impl Iterator<Item = &'a NamespacedName> {
+        let jobs = self.state.range::<JobRecord>(NamespacedName::new(namespace, "")..);
+        jobs.map(|job| &job.key)
+            .take_while(move |job| job.namespace == namespace)
+    }
+
+    /// Returns the replicas of a service of a route's owner. `former_port` names the route's port in an older version.
+    pub fn of_route(
+        &self,
+        owner: &RouteOwner,
+        (service, port): (&str, &BackendPort),
+        protocol: PortProtocol,
+        former_port: &dyn Fn(&JobVersion) -> Option<BackendPort>,
+    ) -> ServiceEndpoints {
+        if owner.kind == OwnerKind::Ingress {
+            return self.of_pods(&NamespacedName::new(&owner.namespace, service), port);
+        }
+        let (job, mut endpoints) = (
+            NamespacedName::new(&owner.namespace, &owner.name),
+            ServiceEndpoints::default(),
+        );
+        let newest = self.state.newest_version(&job);
+        for replica in self.replicas_of(&job).filter(|replica| replica.group.name == service) {
+            let mut address = self.address(&replica, port, protocol, true);
+            let is_older = newest.is_some_and(|newest| newest.version != replica.version.version);
+            if let Some(former) = (address.is_err() && is_older)
+                .then(|| former_port(replica.version))
+                .flatten()
+            {
+                address = self.address(&replica, &former, protocol, true).or(address);
+            }
+            endpoints.is_hopeless |= *port == BackendPort::Only && replica.allocation.state.listening.len() > 1;
+            endpoints.add(replica.allocation, address);
+        }
+        endpoints.is_hopeless &= endpoints.ready.is_empty();
+        let count = newest
+            .and_then(|newest| newest.job.group(service))
+            .map(|group| group.count);
+        endpoints.wanted = endpoints.wanted.max(count.unwrap_or(0));
+        if count == Some(0) {
+            return ServiceEndpoints::hopeless("the service is scaled to 0".to_owned());
+        }
+        endpoints
+    }
+
+    fn of_pods(&self, key: &NamespacedName, port: &BackendPort) -> ServiceEndpoints {
+        let Some(service) = self.state.get::<PodService>(key) else {
+            return ServiceEndpoints::hopeless(format!("the Service {:?} does not exist; apply it", key.name));
+        };
+        let found = service
+            .ports
+            .iter()
+            .filter(|one| one.protocol == PortProtocol::Tcp)
+            .find(|one| match port {
+                BackendPort::Number(number) => one.port == *number,
+                BackendPort::Name(name) => one.name == *name,
+                BackendPort::Only => false,
+            });
+        let Some(port) = found else {
+            return ServiceEndpoints::hopeless(format!("the Service {:?} does not have the route's port", key.name));
+        };
+        let mut endpoints = ServiceEndpoints::default();
+        for replica in self.jobs_in(&key.namespace).flat_map(|job| self.replicas_of(job)) {
+            let Some(pod) = self
+                .state
+                .pod_identity_of(replica.allocation)
+                .filter(|pod| service.selects(pod))
+            else {
+                continue;
+            };
+            let target = port
+                .target_in(pod)
+                .ok_or_else(|| "a Pod lacks the Service's targetPort".to_owned());
+            let address = target
+                .and_then(|number| self.address(&replica, &BackendPort::Number(number), PortProtocol::Tcp, false));
+            endpoints.add(replica.allocation, address);
+        }
+        if endpoints.wanted == 0 {
+            endpoints.obstacle = Some(format!("the Service {:?} selects no Pod", key.name));
+        }
+        endpoints
+    }
+
+    /// Returns the replicas of the service that a forward authentication names: of the same job, or else of the first job in
+    /// the namespace that has this name.
+    pub fn of_auth_server(&self, owner: &RouteOwner, server: &AuthServer) -> ServiceEndpoints {
+        let (own, port) = (
+            NamespacedName::new(&owner.namespace, &owner.name),
+            BackendPort::Number(server.port),
+        );
+        let has_name = |version: &JobVersion, group: &TaskGroup| {
+            let networks = version.job.networks_of(group);
+            networks.iter().any(|network| network.aliases.contains(&server.host))
+        };
+        let offers = |job: &NamespacedName| {
+            let newest = self.state.newest_version(job).filter(|newest| !newest.stop);
+            newest.is_some_and(|newest| newest.job.task_groups.iter().any(|group| has_name(newest, group)))
+        };
+        let Some(job) = std::iter::once(own)
+            .chain(self.jobs_in(&owner.namespace).cloned())
+            .find(offers)
+        else {
+            return ServiceEndpoints::hopeless(format!("its namespace has no service {:?}", server.host));
+        };
+        let mut endpoints = ServiceEndpoints::default();
+        for replica in self
+            .replicas_of(&job)
+            .filter(|replica| has_name(replica.version, replica.group))
+        {
+            endpoints.add(
+                replica.allocation,
+                self.address(&replica, &port, PortProtocol::Tcp, false),
+            );
+        }
+        endpoints
+    }
+
+    /// Returns the way to a port of a replica, or the reason why it gets no requests. `is_own` says that the route is part of
+    /// the replica's job, so that its author had the same permissions.
+    fn address(
+        &self,
+        replica: &RunningReplica<'_>,
+        port: &BackendPort,
+        protocol: PortProtocol,
+        is_own: bool,
+    ) -> Result<ReplicaAddress, String> {
+        let allocation = replica.allocation;
+        if !allocation.state.ready {
+            return Err(format!(
+                "{} is not running, or its health check does not pass",
+                allocation.name()
+            ));
+        }
+        let mut allocated = allocation.ports.iter().filter(|one| one.has_protocol(protocol));
+        let inside = |one: &revoada_scheduler::AllocatedPort| if one.to == 0 { one.value } else { one.to };
+        let published = allocated.find(|one| match port {
+            BackendPort::Name(label) => one.label == *label,
+            BackendPort::Number(number) => inside(one) == *number,
+            BackendPort::Only => allocation.ports.len() == 1,
+        });
+        let is_networked = replica.version.job.is_networked(replica.group);
+        let listening = &allocation.state.listening[..];
+        let number = match (port, published, listening) {
+            (BackendPort::Number(number), ..) | (BackendPort::Only, _, [number]) => *number,
+            (BackendPort::Only, _, [_, _, ..]) => {
+                return Err(several_ports(&Vec::from_iter(
+                    listening.iter().copied().map(BackendPort::Number),
+                )));
+            }
+            (_, Some(published), _) => inside(published),
+            (BackendPort::Name(label), None, _) => return Err(format!("its group has no port {label:?}")),
+            (BackendPort::Only, None, []) => return Err("it names no port, and none is known to listen".to_owned()),
+        };
+        // A holder from before the network reports its ports only if it belongs to a Compose service.
+        let reports_ports = allocation.address.is_some() || replica.version.job.is_from_compose();
+        if is_networked && reports_ports && protocol == PortProtocol::Tcp && !listening.contains(&number) {
+            let open: Vec<String> = listening.iter().map(u16::to_string).collect();
+            let others = if open.is_empty() {
+                String::new()
+            } else {
+                format!(", only on {}", open.join(", "))
+            };
+            return Err(format!(
+                "{} does not listen on port {number}{others}",
+                allocation.name()
+            ));
+        }
+        if let Some(address) = allocation.address {
+            return Ok(ReplicaAddress::Network(SocketAddr::new(address.into(), number)));
+        } else if is_networked && protocol == PortProtocol::Tcp {
+            return Ok(ReplicaAddress::Relayed(number));
+        }
+        let node = self
+            .state
+            .get::<WorkNode>(&allocation.node)
+            .filter(|node| node.status != WorkNodeStatus::Down);
+        let machine = node.map_or("", |node| &node.fingerprint.address);
+        let on_host = match published {
+            Some(published) if published.host_ip == "0.0.0.0" || published.host_ip == machine => Some(published.value),
+            _ => (is_own && !is_networked && has_host_network(replica.group)).then_some(number),
+        };
+        match (
+            machine.parse::<IpAddr>(),
+            on_host.filter(|port| !self.ports_of_nodes.contains(port)),
+        ) {
+            (Ok(address), Some(port)) => Ok(ReplicaAddress::Host(SocketAddr::new(address, port))),
+            _ => Err(format!(
+                "{} has no address in the network between containers, and no port {number} of its own on its node",
+                allocation.name()
+            )),
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! The parts of a node that the ingress uses.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use revoada_core::FeatureLevel;
+use revoada_jobs::JobsService;
+use revoada_rpc::{NodeRoster, NodeRpc};
+use revoada_store::{Keyspace, StoreBackend};
+use tokio::sync::watch;
+
+use crate::certificates::IngressCertificates;
+use crate::floating::FloatingAddress;
+use crate::leader::LeaderSlot;
+use crate::message::VersionedView;
+use crate::serving::IngressServing;
+
+/// The feature level from which a cluster can have an ingress.
+const INGRESS: FeatureLevel = FeatureLevel::up_to(7);
+
+/// The parts of a node that the ingress needs, beside those of every subsystem.
+pub struct IngressParts {
+    /// The name of this node.
+    pub name: String,
+    /// The path of this program, which also runs the proxy.
+    pub program: PathBuf,
+    /// The nodes of the cluster.
+    pub roster: Arc<dyn NodeRoster>,
+    /// The resources of the declared backend, among which are the TLS Secrets.
+    pub resources: Arc<dyn StoreBackend>,
+    /// The jobs.
+    pub jobs: JobsService,
+}
+
+pub(crate) struct IngressNode {
+    pub parts: IngressParts,
+    pub rpc: NodeRpc,
+    pub keyspace: Arc<dyn Keyspace>,
+    pub feature_level: Box<dyn Fn() -> FeatureLevel + Send + Sync>,
+    pub clock_ms: Arc<dyn Fn() -> u64 + Send + Sync>,
+    pub serving: IngressServing,
+    pub certificates: IngressCertificates,
+    pub floating: FloatingAddress,
+    /// The leader's part, while this node leads.
+    pub leading: LeaderSlot,
+    /// The last view that this node has received since its start.
+    pub view: watch::Sender<Option<Arc<VersionedView>>>,
+}
+
+impl IngressNode {
+    /// Returns true if all nodes know the ingress. A node that does not replicate the log learns that from its leader.
+    pub fn is_upgraded(&self) -> bool {
+        self.parts.jobs.is_leader_upgraded() || (self.feature_level)() >= INGRESS
+    }
+
+    /// Returns true if all trusted nodes are on one machine and use its loopback addresses, as those of `revoada up` do.
+    pub fn is_local(&self) -> bool {
+        let roster = &self.parts.roster;
+        let addresses: Vec<_> = roster
+            .trusted()
+            .iter()
+            .filter_map(|node| roster.address(node))
+            .collect();
+        !addresses.is_empty() && addresses.iter().all(|address| address.ip().is_loopback())
+    }
+}

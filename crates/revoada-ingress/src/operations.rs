@@ -1,0 +1,220 @@
+//! The operations of users, on the leader.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use axum::body::Body;
+use revoada_core::error::ErrorKind;
+use revoada_jobs::WorkFailure;
+use revoada_net::task;
+use revoada_routes::OwnerKind;
+use revoada_scheduler::{
+    IngressCommand, IngressRecord, JobRecord, PortProtocol, WorkCommand, WorkId, WorkNode, WorkState, route_owner,
+};
+use serde_json::{Value, json};
+use tokio::time::timeout;
+
+use crate::failure::IngressFailure;
+use crate::leader::IngressLeader;
+use crate::limits::{SETTINGS_WAIT_MAX, STATUS_WAIT_MAX};
+use crate::message::{STATUS, read_json};
+use crate::node::IngressNode;
+use crate::settings::IngressSettings;
+use crate::status::{IngressPreview, IngressStatus, RouteStatus};
+use crate::view::{IngressView, row_of};
+
+/// The operations that only administrators may ask for.
+pub(crate) const OPERATIONS: [&str; 5] = ["settings", "preview", "enable", "disable", "retry"];
+
+impl IngressLeader {
+    async fn newest(&self) -> Result<Arc<WorkState>, IngressFailure> {
+        Ok(self.jobs.cluster().newest().await.map_err(WorkFailure::from)?)
+    }
+
+    /// Waits until the published view is right for the state at this index.
+    async fn until_published(&self, index: u64) {
+        drop(
+            timeout(
+                STATUS_WAIT_MAX / 2,
+                self.index.subscribe().wait_for(|published| *published >= index),
+            )
+            .await,
+        );
+    }
+}
+
+/// Returns the ports of Compose services that are open only on their own nodes, and name no address.
+fn moving_ports(state: &WorkState) -> Vec<RouteStatus> {
+    let versions = state
+        .all::<JobRecord>()
+        .filter_map(|job| state.newest_version(&job.key));
+    let mut rows = Vec::new();
+    for version in versions.filter(|version| !version.stop && version.job.is_from_compose()) {
+        let owner = route_owner(OwnerKind::Job, &version.job.key());
+        for group in &version.job.task_groups {
+            let ports = group.networks.iter().flat_map(|network| &network.reserved_ports);
+            let ports = ports.filter(|port| port.host_network == "all" && port.host_ip.is_none());
+            rows.extend(ports.map(|port| {
+                row_of(
+                    &owner,
+                    &group.name,
+                    port.protocol.unwrap_or(PortProtocol::Tcp).name(),
+                    "*",
+                    port.value,
+                )
+            }));
+        }
+    }
+    rows
+}
+
+impl IngressNode {
+    /// Runs an operation.
+    pub(crate) async fn operate(
+        &self,
+        leader: &IngressLeader,
+        operation: &str,
+        body: Body,
+    ) -> Result<Value, IngressFailure> {
+        let state = leader.newest().await?;
+        let record = state.get::<IngressRecord>(&()).cloned();
+        Ok(match (operation, record) {
+            (STATUS, _) => json!(self.status(leader, state.index()).await),
+            ("settings", None) => json!(IngressSettings::initial(self.is_local())),
+            ("settings", Some(record)) => record.options.clone(),
+            ("preview", _) => json!(self.preview(state, &read_json(body).await?).await?),
+            ("enable", _) => {
+                let settings = read_json(body).await?;
+                self.check_settings(&state, &settings).await?;
+                json!(self.configure(leader, settings.to_record(self.is_local())).await?)
+            }
+            ("retry", _) => json!(self.certificates.retry(&read_json::<String>(body).await?).await?),
+            ("disable", None) => json!(IngressStatus::default()),
+            ("disable", Some(record)) => {
+                let disabled = IngressRecord {
+                    is_enabled: false,
+                    ..(*record).clone()
+                };
+                json!(self.configure(leader, disabled).await?)
+            }
+            _ => {
+                return Err(IngressFailure::new(
+                    ErrorKind::Unsupported,
+                    "the leader does not know this operation",
+                ));
+            }
+        })
+    }
+
+    async fn check_settings(&self, state: &WorkState, settings: &IngressSettings) -> Result<(), IngressFailure> {
+        settings
+            .certificates
+            .validate()
+            .map_err(|error| IngressFailure::invalid(&error))?;
+        let Some(floating) = &settings.floating else {
+            return Ok(());
+        };
+        let mut nodes = BTreeSet::from_iter(self.parts.roster.trusted());
+        nodes.retain(|node| {
+            state
+                .get::<WorkNode>(&WorkId::of_bytes(node.as_bytes()))
+                .is_some_and(|node| !node.witness)
+        });
+        Ok(self.floating.admit(floating, &nodes).await?)
+    }
+
+    async fn preview(
+        &self,
+        state: Arc<WorkState>,
+        settings: &IngressSettings,
+    ) -> Result<IngressPreview, IngressFailure> {
+        self.check_settings(&state, settings).await?;
+        let (record, settings) = (settings.to_record(self.is_local()), settings.clone());
+        let now_ns = (self.clock_ms)().saturating_mul(1_000_000);
+        let preview = move || {
+            let open = IngressView::of(&state, Some(&settings)).status.routes;
+            let open: BTreeSet<String> = open.iter().map(RouteStatus::id).collect();
+            let mut trial = WorkState::clone(&state);
+            let command = WorkCommand::Ingress(IngressCommand::Configure(record));
+            trial.execute(command, now_ns).map_err(WorkFailure::from)?;
+            let status = IngressView::of(&trial, Some(&settings)).status;
+            let warnings = trial.jobs_on_ingress_ports().into_iter().map(|(job, port)| {
+                let owner = route_owner(OwnerKind::Job, &job);
+                format!("{owner} has the port {port}, so the ingress cannot open it on the nodes of that job")
+            });
+            Ok(IngressPreview {
+                opening: status
+                    .routes
+                    .iter()
+                    .filter(|route| !open.contains(&route.id()))
+                    .cloned()
+                    .collect(),
+                moving: if state.has_ingress() {
+                    Vec::new()
+                } else {
+                    moving_ports(&state)
+                },
+                warnings: warnings.collect(),
+                status,
+            })
+        };
+        task::blocking(preview).await
+    }
+
+    /// Commits settings, and waits a while for the nodes to follow them.
+    async fn configure(&self, leader: &IngressLeader, record: IngressRecord) -> Result<IngressStatus, IngressFailure> {
+        let (cluster, is_enabled) = (leader.jobs.cluster(), record.is_enabled);
+        let mut waited: BTreeSet<WorkId> = leader.published.borrow().view.servers.clone();
+        let index = cluster
+            .execute(WorkCommand::Ingress(IngressCommand::Configure(record)))
+            .await?
+            .index;
+        leader.until_published(index).await;
+        let (published, state) = (leader.published.borrow().clone(), cluster.states().borrow().clone());
+        waited.extend(&published.view.servers);
+        waited.retain(|id| {
+            state
+                .get::<WorkNode>(id)
+                .is_some_and(|node| node.status == revoada_scheduler::WorkNodeStatus::Ready)
+        });
+        let mut reports = leader.reports.subscribe();
+        let followed = reports.wait_for(|reports| {
+            waited.iter().all(|node| {
+                reports.get(node).is_some_and(|received| {
+                    let has_settled = received.report.is_running == is_enabled || !received.report.problems.is_empty();
+                    received.progress.applied >= published.version.number && has_settled
+                })
+            })
+        });
+        drop(timeout(SETTINGS_WAIT_MAX, followed).await);
+        Ok(self.status(leader, index).await)
+    }
+
+    /// Returns the state, at least as new as the state at `index`.
+    async fn status(&self, leader: &IngressLeader, index: u64) -> IngressStatus {
+        leader.until_published(index).await;
+        let (published, state) = (
+            leader.published.borrow().clone(),
+            leader.jobs.cluster().states().borrow().clone(),
+        );
+        let (mut status, now_ms) = (published.view.status.clone(), (self.clock_ms)());
+        status.nodes = self.node_statuses(leader, &state);
+        (status.certificates, status.floating) = (self.certificates.status(), self.floating.status());
+        let (settings, reports) = (published.demand.certificates.as_ref(), leader.reports.borrow());
+        for route in &mut status.routes {
+            let id = route.id();
+            for traffic in reports.values().filter_map(|received| received.report.traffic.get(&id)) {
+                route.requests += traffic.requests;
+                route.errors += traffic.errors;
+            }
+            if published.view.hosts.contains_key(&route.host) && route.protocol == "https" {
+                // A new host may not have a record yet.
+                let known = status.certificates.hosts.get(&route.host);
+                let obstacle = || Some(settings?.obstacle(&route.host)?.to_owned());
+                route.certificate_problem = known.map_or_else(obstacle, |known| known.problem(now_ms));
+                route.certificate = Some(known.cloned().unwrap_or_default().summary(now_ms));
+            }
+        }
+        status
+    }
+}

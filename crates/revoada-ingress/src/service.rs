@@ -1,0 +1,118 @@
+//! The subsystem.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use axum::Router;
+use revoada_node::SubsystemContext;
+use revoada_node::subsystem::{Subsystem, SubsystemStop};
+use revoada_store::HealthCheck;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use crate::certificates::IngressCertificates;
+use crate::demand::EdgeParts;
+use crate::floating::FloatingAddress;
+use crate::leader::LeaderSlot;
+use crate::node::{IngressNode, IngressParts};
+use crate::serving::{IngressServing, ServingSettings};
+
+const NAME: &str = "ingress";
+
+/// The ingress of a trusted node. Cloning it is cheap.
+#[derive(Clone)]
+pub struct IngressService(Arc<IngressNode>);
+
+impl IngressService {
+    /// Makes it, and answers the calls of other nodes from now on.
+    pub fn new(node: &SubsystemContext<'_>, parts: IngressParts) -> Self {
+        let serving = IngressServing::new(ServingSettings {
+            node_folder: node.folder.to_owned(),
+            program: parts.program.clone(),
+            shares_ports: node.member.address().get().ip().is_loopback(),
+        });
+        let (keyspace, leading) = (node.keyspace.clone(), LeaderSlot::default());
+        let edge = EdgeParts {
+            demand: Arc::new(leading.clone()),
+            roster: parts.roster.clone(),
+            serving: serving.clone(),
+        };
+        let node = Arc::new(IngressNode {
+            certificates: IngressCertificates::new(node, edge.clone(), parts.resources.clone()),
+            floating: FloatingAddress::new(node, edge, parts.name.clone(), parts.program.clone()),
+            parts,
+            rpc: node.rpc.clone(),
+            keyspace: node.keyspace.clone(),
+            feature_level: Box::new(move || keyspace.feature_level()),
+            clock_ms: node.clock_ms.clone(),
+            serving,
+            leading,
+            view: watch::Sender::default(),
+        });
+        crate::api::answer_nodes(&node);
+        Self(node)
+    }
+
+    /// Returns the subsystem of its certificates.
+    pub fn certificates(&self) -> IngressCertificates {
+        self.0.certificates.clone()
+    }
+
+    /// Returns the subsystem of its floating address.
+    pub fn floating_address(&self) -> FloatingAddress {
+        self.0.floating.clone()
+    }
+
+    /// Returns the metrics of this node's ingress, in Prometheus' text format without an end marker.
+    pub fn metrics(&self) -> String {
+        let known = self.0.view.borrow().clone().filter(|known| known.view.table.is_some());
+        let render = |known: Arc<crate::message::VersionedView>| {
+            crate::metrics::render(&known.view.status.routes, &self.0.serving.counters())
+        };
+        known.map(render).unwrap_or_default()
+    }
+}
+
+#[async_trait]
+impl Subsystem for IngressService {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    fn routes(&self) -> Router {
+        crate::api::routes(self.0.clone())
+    }
+
+    fn health(&self, _now_ms: u64) -> Option<HealthCheck> {
+        let known = self.0.view.borrow().clone()?;
+        let nodes = known.view.status.nodes.iter();
+        let mut problems = nodes.flat_map(|node| {
+            node.problems
+                .iter()
+                .map(|problem| format!("on {}, {problem}", node.name))
+        });
+        let first = problems.next()?;
+        let more = if problems.next().is_some() {
+            "; `revoada ingress` shows more"
+        } else {
+            ""
+        };
+        Some(HealthCheck::warning(NAME, &format!("{first}{more}")))
+    }
+
+    async fn run(&self, _: CancellationToken) {
+        let node = &*self.0;
+        tokio::select! {
+            never = node.serving.run(node.parts.jobs.agent()) => match never {},
+            () = Box::pin(node.follow()) => {}
+            () = Box::pin(node.lead()) => {}
+        }
+    }
+
+    /// Ends the proxy if the node was removed. Otherwise it serves on, for the node's next start.
+    async fn stop(&self, reason: SubsystemStop) {
+        if reason == SubsystemStop::Removed {
+            self.0.serving.stop().await;
+        }
+    }
+}

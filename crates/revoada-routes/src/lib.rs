@@ -1,0 +1,81 @@
+//! The routes of the ingress, as pure functions.
+//!
+//! [`routes_of`] reads what one job or one Ingress asks for, and [`plan_routes`] decides between all of them. Neither knows
+//! allocations or Pods, so the same routes serve whatever runs the containers.
+//!
+//! A route is never served in part. A middleware, key, entry point or annotation that is not known here may be the one that
+//! protects the service, so its route answers 503 and keeps other routes from serving its paths.
+
+#![warn(clippy::unwrap_used)]
+
+mod host;
+mod kubernetes;
+mod plan;
+mod precedence;
+mod route;
+#[cfg(test)]
+mod tests;
+mod traefik;
+mod x_ports;
+
+use std::collections::BTreeMap;
+
+pub use host::{InvalidHost, parse_host};
+pub use plan::*;
+pub use route::*;
+pub use traefik::several_ports;
+pub use x_ports::{InvalidPortEntry, PortEntry};
+
+/// The most routes and ports of one job or Ingress.
+pub const ROUTES_MAX: usize = 2_000;
+
+/// A description of routes.
+#[derive(Debug, Clone, Copy)]
+pub enum RouteSource<'a> {
+    /// The services of one application. They may use each other's middlewares.
+    Services(&'a [RoutedService]),
+    /// A Kubernetes Ingress of `networking.k8s.io/v1`.
+    Ingress(&'a serde_json::Value),
+}
+
+/// A service with its `x-ports` and labels.
+#[derive(Debug, Clone, Default)]
+pub struct RoutedService {
+    /// The name under which its replicas are found.
+    pub name: String,
+    /// Its place in its file, with which messages begin.
+    pub place: String,
+    /// Its host name without the cluster's domain, for entries that name no host.
+    pub default_host: String,
+    /// Entries in the syntax of [`PortEntry`].
+    pub ports: Vec<String>,
+    /// Its TCP ports get the client's address by the PROXY protocol.
+    pub proxy_protocol: bool,
+    /// Its labels or tags. Only those of Traefik count.
+    pub labels: BTreeMap<String, String>,
+    /// The ports that its file declares. A route that names no port takes the only one.
+    pub declared_ports: Vec<BackendPort>,
+}
+
+/// Returns true if a label or a tag is one of Traefik's.
+pub fn is_traefik_label(key: &str) -> bool {
+    key.get(..8).is_some_and(|start| start.eq_ignore_ascii_case("traefik."))
+}
+
+/// Returns true for the API group and the kind of Kubernetes' Ingress.
+pub fn is_ingress(group: &str, kind: &str) -> bool {
+    kind == "Ingress" && matches!(group, "networking.k8s.io" | "extensions")
+}
+
+/// Makes the routes of a job or an Ingress.
+pub fn routes_of(source: RouteSource<'_>) -> RouteSet {
+    let mut set = RouteSet::default();
+    match source {
+        RouteSource::Services(services) => {
+            services.iter().for_each(|service| x_ports::read(service, &mut set));
+            traefik::read(services, &mut set);
+        }
+        RouteSource::Ingress(ingress) => kubernetes::read(ingress, &mut set),
+    }
+    set.limited()
+}

@@ -1,0 +1,89 @@
+//! `ingress`: the routes of applications, and the settings of the proxy that serves them.
+
+mod certificates;
+mod check;
+mod floating;
+mod list;
+mod settings;
+pub mod warnings;
+
+use clap::{Args, Subcommand};
+use revoada_core::error::ErrorKind;
+use revoada_ingress::IngressStatus;
+
+use super::job::runners::WorkRunners;
+use crate::connect::CommandContext;
+use crate::failure::{CliError, CommandExit, CommandOutcome};
+
+/// Serves applications on every node, by name and with HTTPS
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  revoada ingress                    the routes, with replicas and certificates
+  revoada ingress -o wide            also their requests and errors
+  revoada ingress enable --email me@example.org
+  revoada ingress check shop.example.org
+  revoada ingress ca > ca.pem        for curl --cacert, with private names
+  revoada ingress disable
+
+A Compose service gets a route from x-ports, or from Traefik's labels:
+  x-ports: [\"shop.example.org:8080/https\"]
+Nomad's services get routes from Traefik's tags, and Pods from an Ingress.")]
+pub struct IngressArguments {
+    #[command(subcommand)]
+    what: Option<IngressSubcommand>,
+}
+
+#[derive(Debug, Subcommand)]
+enum IngressSubcommand {
+    /// Lists the routes and ports
+    #[command(
+        alias = "ls",
+        alias = "status",
+        after_help = "Examples:\n  revoada ingress list -o json"
+    )]
+    List,
+    /// Switches the ingress on, or changes its settings
+    Enable(Box<settings::EnableArguments>),
+    /// Switches the ingress off, and closes its ports
+    Disable(settings::DisableArguments),
+    /// Tests DNS, ports, certificate and replicas of a route
+    Check(check::CheckArguments),
+    /// Prints the root certificate of the CA for private names
+    #[command(after_help = "Examples:\n  revoada ingress ca > ca.pem")]
+    Ca,
+    /// Asks the CA again for a certificate whose order has failed
+    #[command(after_help = "Examples:\n  revoada ingress retry shop.example.org")]
+    Retry {
+        /// Host name of a route
+        host: String,
+    },
+}
+
+pub async fn run(context: &CommandContext, arguments: IngressArguments) -> CommandOutcome {
+    context.out.must_fit_value()?;
+    match arguments.what.unwrap_or(IngressSubcommand::List) {
+        IngressSubcommand::List => list::run(context).await,
+        IngressSubcommand::Enable(arguments) => Box::pin(settings::enable(context, *arguments)).await,
+        IngressSubcommand::Disable(arguments) => Box::pin(settings::disable(context, &arguments)).await,
+        IngressSubcommand::Check(arguments) => Box::pin(check::run(context, &arguments)).await,
+        IngressSubcommand::Ca => certificates::print_local_ca(context).await.map(|()| CommandExit::Done),
+        IngressSubcommand::Retry { host } => certificates::retry(context, &host).await.map(|()| CommandExit::Done),
+    }
+}
+
+/// Reads the state of the ingress of a cluster that runs jobs at feature level 7.
+pub async fn status(context: &CommandContext) -> Result<IngressStatus, CliError> {
+    context.call(async |client| client.ingress_status().await).await
+}
+
+/// The same for any cluster. One without jobs, or of an older version, has no ingress.
+async fn status_of_any(context: &CommandContext) -> Result<IngressStatus, CliError> {
+    if !WorkRunners::of(context).await?.has_jobs() {
+        return Ok(IngressStatus::default());
+    }
+    match status(context).await {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(IngressStatus::default()),
+        read => read,
+    }
+}
