@@ -229,6 +229,9 @@ impl CopyEngine {
             Ok::<_, EngineError>(log)
         });
         let mut command = self.command("serve");
+        // fuser allocates 16 MiB of zeros per thread, and uses one. Fresh memory from the kernel stays untouched, but the
+        // allocator would have to clear memory that it uses again. The value is in KiB.
+        command.env("MIMALLOC_ARENA_MAX_OBJECT_SIZE", "8192");
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(log.await?);
         let mut child = command.spawn().doing("start the engine")?;
         let pipes = child.stdin.take().zip(child.stdout.take());

@@ -12,6 +12,8 @@ use crate::error::Doing as _;
 use crate::{ext4, folder, system};
 
 const CGROUPS: &str = "/sys/fs/cgroup";
+/// Every write passes several threads of two engines. On a busy machine, each would otherwise wait for its turn.
+const NICENESS: i32 = -10;
 /// The folders below which the engine keeps all mounts, for itself and for mke2fs.
 const SYSTEM_FOLDERS: [&str; 10] = [
     "/proc", "/sys", "/dev", "/etc", "/usr", "/lib", "/lib64", "/bin", "/sbin", "/nix",
@@ -25,6 +27,9 @@ pub(crate) fn isolate(folder: &Path) -> io::Result<()> {
     leave_mounts(folder).doing("create a mount namespace")?;
     // A container may lack the capabilities for these. The engine then works, but not under any pressure.
     drop(fs::write("/proc/self/oom_score_adj", "-1000"));
+    let _ = rustix::process::setpriority_process(None, NICENESS);
+    // Where the kernel schedules sessions as groups, only the niceness of the group counts against other programs.
+    drop(fs::write("/proc/self/autogroup", NICENESS.to_string()));
     let _ = rustix::process::configure_io_flusher_behavior(true);
     let _ = rustix::thread::disable_transparent_huge_pages(true);
     // Only pages that are used: the program is large, and the engine a small part of it.

@@ -17,8 +17,8 @@ pub enum RecoveryWait {
     /// These copies have not answered, or have lost their images. Each could hide later writes.
     #[error("{} of its copies have not answered, and may have later writes", .0.len())]
     Absent(BTreeSet<CopyId>),
-    /// The copy of the last writer is not whole.
-    #[error("the copy {0} of its last writer is not whole")]
+    /// The copy of the last writer is not whole, or nothing shows that it ever held the volume's data.
+    #[error("the copy {0} of its last known writer is incomplete")]
     Unusable(CopyId),
 }
 
@@ -44,14 +44,14 @@ impl MirrorRecord {
     }
 
     /// Continues from the writer of the highest epoch, if every copy that the record or a header names has answered.
-    /// Returns that writer, which is now the only member; none if the volume was never formatted.
+    /// Returns that writer, which is now the only member.
     ///
     /// `reports` has to be younger than the recovery, and to include the copies that this record does not know. The
     /// writer may be one of those. It is then added to `copies`.
     ///
     /// # Errors
     /// The volume has to wait, or an operator has to accept a loss.
-    pub fn finish_recovery(&mut self, reports: &[CopyReport]) -> Result<Option<CopyId>, RecoveryWait> {
+    pub fn finish_recovery(&mut self, reports: &[CopyReport]) -> Result<CopyId, RecoveryWait> {
         let headers = self.headers_in(reports);
         let header_of = |copy: CopyId| headers.iter().find(|header| header.copy == copy);
         let named = headers.iter().flat_map(|header| &header.members).chain(&self.in_sync);
@@ -62,23 +62,21 @@ impl MirrorRecord {
         if !absent.is_empty() {
             return Err(RecoveryWait::Absent(absent));
         }
-        let newest = headers.iter().max_by_key(|header| header.epoch);
-        let Some(writer) = newest.and_then(|newest| header_of(newest.writer?)) else {
-            if let Some(member) = self.in_sync.keys().next() {
-                return Err(RecoveryWait::Unusable(*member));
-            }
-            self.leave_recovery(reports);
-            return Ok(None);
+        let Some(newest) = headers.iter().max_by_key(|header| header.epoch) else {
+            return Err(RecoveryWait::Absent(absent));
         };
-        if !writer.state.is_whole() || newest.is_some_and(|newest| writer.epoch < newest.epoch) {
+        let writer = newest.writer.and_then(header_of).unwrap_or(newest);
+        // Before its first mount, any copy may become the writer, also one that no header names.
+        let was_mounted = self.formatted || headers.iter().any(|header| shows_a_mount(header));
+        if !was_mounted || !writer.state.is_whole() || writer.epoch < newest.epoch {
             return Err(RecoveryWait::Unusable(writer.copy));
         }
         self.continue_from(writer, reports);
-        Ok(Some(writer.copy))
+        Ok(writer.copy)
     }
 
     /// Continues from a copy that may lack acknowledged writes: from `chosen`, or else from the one with the newest state
-    /// in `reports`. All other copies are retired.
+    /// in `reports`. All other copies are retired. A blank copy is enough only for a volume that was never formatted.
     ///
     /// # Errors
     /// That copy has not answered, or has no usable state.
@@ -89,7 +87,9 @@ impl MirrorRecord {
     ) -> Result<AcceptedLoss, NoUsableCopy> {
         let headers = self.headers_in(reports);
         let is_candidate = |header: &&&CopyHeader| {
-            header.state.usable_epoch().is_some() && chosen.is_none_or(|chosen| chosen == header.copy)
+            let is_enough =
+                header.state.usable_epoch().is_some() || (header.state == CopyState::Blank && !self.formatted);
+            is_enough && chosen.is_none_or(|chosen| chosen == header.copy)
         };
         let rank = |header: &&&CopyHeader| {
             let has_written =
@@ -107,6 +107,9 @@ impl MirrorRecord {
         set_aside.remove(&survivor.copy);
         self.continue_from(survivor, reports);
         self.loss_accepted = true;
+        if survivor.state == CopyState::Blank {
+            (self.in_sync, self.formatted) = (Members::new(), false);
+        }
         Ok(AcceptedLoss {
             survivor: survivor.copy,
             set_aside,
@@ -118,8 +121,13 @@ impl MirrorRecord {
         headers.filter(|header| header.volume == self.id).collect()
     }
 
+    /// Makes a copy the writer and the only member, in an epoch above every one that a copy knows.
     fn continue_from(&mut self, header: &CopyHeader, reports: &[CopyReport]) {
-        self.leave_recovery(reports);
+        let own = reports.iter().filter(|report| report.header.volume == self.id);
+        let known = own.map(|report| report.header.epoch.max(report.record_epoch));
+        self.epoch = known.fold(self.epoch, u64::max) + 1;
+        self.version += 1;
+        self.recovering = false;
         self.copies.insert(header.copy);
         self.in_sync = Members::from([(header.copy, header.image)]);
         self.writer = Some(header.copy);
@@ -128,13 +136,9 @@ impl MirrorRecord {
         (self.formatted, self.clean, self.loss_accepted) = (true, false, false);
         self.opened_epoch = header.epoch;
     }
+}
 
-    /// Takes an epoch above every one that a copy knows.
-    fn leave_recovery(&mut self, reports: &[CopyReport]) {
-        let own = reports.iter().filter(|report| report.header.volume == self.id);
-        let known = own.map(|report| report.header.epoch.max(report.record_epoch));
-        self.epoch = known.fold(self.epoch, u64::max) + 1;
-        self.version += 1;
-        self.recovering = false;
-    }
+/// Returns true if only a volume that was mounted can have such a header.
+fn shows_a_mount(header: &CopyHeader) -> bool {
+    header.members.len() > 1 || header.token.is_some() || matches!(header.state, CopyState::Joining { .. })
 }

@@ -71,6 +71,10 @@ impl Writer {
     /// Takes over in the epoch of the record (rule 4). The caller has checked the copy and closed the old stream.
     pub fn take_over(local: &mut LocalCopy) -> Self {
         let epoch = local.record.epoch;
+        if !local.header.state.is_whole() {
+            // A store that has reported a failure may still have marked the image as whole.
+            local.store(Then::Nothing);
+        }
         local.reserve(local.record.size_bytes);
         match local.header.state {
             CopyState::Blank => local

@@ -101,10 +101,25 @@ fn a_recovery_waits_for_a_copy_that_only_a_header_names() {
     );
 
     reports.push(report(C, 5, C, &[C]));
-    assert_eq!(record.finish_recovery(&reports), Ok(Some(C)));
+    assert_eq!(record.finish_recovery(&reports), Ok(C));
     assert_eq!(
         (record.epoch, record.writer, record.in_sync),
         (6, Some(C), members(&[C]))
+    );
+}
+
+#[test]
+fn a_record_from_before_the_first_mount_needs_a_header_from_after_it() {
+    let mut record = MirrorRecord::new(VolumeId(1), GIB, 1);
+    record.place(A).unwrap();
+    record.begin_recovery();
+    assert_eq!(
+        record.finish_recovery(&[report(A, 1, A, &[A])]),
+        Err(RecoveryWait::Unusable(A))
+    );
+    assert_eq!(
+        record.finish_recovery(&[report(A, 1, A, &[A]), report(B, 1, A, &[A, B])]),
+        Ok(A)
     );
 }
 
@@ -129,6 +144,18 @@ fn an_accepted_loss_needs_a_usable_copy_and_sets_the_others_aside() {
     let accepted = record.accept_loss(&reports, None).unwrap();
     assert_eq!((accepted.survivor, accepted.set_aside), (B, BTreeSet::from([A])));
     assert_eq!((record.writer, record.copies), (Some(B), BTreeSet::from([B])));
+}
+
+#[test]
+fn a_blank_copy_is_enough_only_for_a_volume_that_was_never_formatted() {
+    let mut reports = [report(B, 0, A, &[])];
+    reports[0].header.state = CopyState::Blank;
+    assert_eq!(mounted(&[A]).accept_loss(&reports, None), Err(NoUsableCopy));
+    let mut record = MirrorRecord::new(VolumeId(1), GIB, 1);
+    record.place(A).unwrap();
+    record.begin_recovery();
+    assert_eq!(record.accept_loss(&reports, None).unwrap().survivor, B);
+    assert!(!record.formatted && record.in_sync.is_empty() && record.can_promote(B));
 }
 
 #[test]

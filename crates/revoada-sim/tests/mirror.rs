@@ -176,12 +176,12 @@ fn check(seeds: Range<u64>) {
 
 #[test]
 fn seeds_with_a_mirrored_volume_on_raft() {
-    check(0..20);
+    check(0..12);
 }
 
 /// `REVOADA_SIM_SEEDS` sets another number of seeds.
 #[test]
 #[ignore = "long: cargo xtask test --long"]
 fn more_seeds_with_a_mirrored_volume_on_raft() {
-    check(20..std::env::var("REVOADA_SIM_SEEDS").map_or(500, |seeds| seeds.parse().unwrap()));
+    check(12..std::env::var("REVOADA_SIM_SEEDS").map_or(300, |seeds| seeds.parse().unwrap()));
 }

@@ -2,6 +2,7 @@
 //! holds even then.
 
 use std::fs::{self, File};
+use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::thread;
 
@@ -32,6 +33,10 @@ pub enum Scenario {
     Stranger,
     /// The return of a joining copy to its former state.
     AcceptedLoss,
+    /// SIGTERM for the writer's engine, as at a shutdown of the machine.
+    Shutdown,
+    /// The weekly comparison with a damaged copy.
+    Comparison,
 }
 
 impl Scenario {
@@ -53,6 +58,8 @@ impl Scenario {
             Self::Disks => failing_disks(&mut cluster, &data),
             Self::Stranger => stranger(&mut cluster),
             Self::AcceptedLoss => accepted_loss(&mut cluster, &data),
+            Self::Shutdown => shutdown(&cluster, &data),
+            Self::Comparison => comparison(&mut cluster),
         }
     }
 }
@@ -109,6 +116,15 @@ fn failover(cluster: &mut Cluster, data: &Path) -> Result<()> {
     expect_file(&data, "moved", b"moved")?;
     ensure!(cluster.members() == [0], "a member was kept after a crash");
     cluster.power_on(1)?;
+    expect_identical(cluster, 0)?;
+    cluster.mount(0)?;
+    commit(&data.join("after-three-mounts"), &bytes)?;
+    let status = fs::read_to_string(format!("/proc/{}/status", engine.as_raw_pid()))?;
+    let anonymous = status
+        .lines()
+        .find_map(|line| line.strip_prefix("RssAnon:")?.strip_suffix("kB"));
+    let kib: u64 = anonymous.unwrap_or_default().trim().parse()?;
+    ensure!(kib < 48 << 10, "the engine has grown to {kib} KiB");
     expect_identical(cluster, 0)?;
 
     let plain = cluster.machines[1].disk.join("plain");
@@ -287,4 +303,40 @@ fn accepted_loss(cluster: &mut Cluster, data: &Path) -> Result<()> {
     expect_file(&cluster.mount(1)?, &kept, b"first")?;
     cluster.unmount(1)?;
     tools::check_file_system(&cluster.image(1))
+}
+
+fn shutdown(cluster: &Cluster, data: &Path) -> Result<()> {
+    let (engine, folder) = (cluster.engine_pid(0)?, &cluster.machines[0].folder);
+    cluster.signal_engine(0, Signal::TERM)?;
+    commit(&data.join("last"), b"last")?;
+    tools::detach(&folder.join("mount"))?;
+    cluster.wait_for("the engine's exit", || cluster.engine_pid(0).ok() != Some(engine))?;
+    ensure!(
+        read_header(folder)?.is_some_and(|header| header.token.is_some()),
+        "the stop was not clean"
+    );
+    tools::check_file_system(&cluster.image(0))
+}
+
+fn comparison(cluster: &mut Cluster) -> Result<()> {
+    let other = cluster.machines[1].copy;
+    loop {
+        expect_identical(cluster, 0)?;
+        cluster.shut_down(0)?;
+        let image = File::options().write(true).open(cluster.image(1))?;
+        image.write_all_at(b"rot", (SIZE_MIB << 20) - 3)?;
+        image.sync_all()?;
+        let long_ago = format!(r#"{{"comparisons":{{"{other}":{{"at_s":1}}}}}}"#);
+        fs::write(cluster.machines[0].folder.join("notes.json"), long_ago)?;
+        cluster.power_on(0)?;
+        cluster.mount(0)?;
+        let is_shown = || cluster.status(0).report.differing_bytes.get(&other) == Some(&(1 << 20));
+        // A copy that was dropped is repaired by its resync.
+        cluster.wait_for("the difference", || {
+            is_shown() || cluster.status(0).resync_sent_bytes > 0
+        })?;
+        if is_shown() {
+            return Ok(());
+        }
+    }
 }

@@ -63,6 +63,17 @@ fn an_engine_talks_only_to_the_keys_of_its_peers() {
 }
 
 #[test]
+fn the_weekly_comparison_shows_a_damaged_copy() {
+    passes(&["test", "comparison"]);
+}
+
+#[test]
+#[ignore = "long: cargo xtask test --long"]
+fn an_engine_serves_after_sigterm_until_its_volume_is_unmounted() {
+    passes(&["test", "shutdown"]);
+}
+
+#[test]
 #[ignore = "long: cargo xtask test --long"]
 fn a_full_or_failing_disk_loses_nothing() {
     passes(&["test", "disks"]);

@@ -3,15 +3,27 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// Runs seeds, and panics with the first violation, or if the oracles had little to check.
+const SHOWN_FAILURES_MAX: usize = 8;
+
+/// Runs seeds, and panics with their violations, or if the oracles had little to check.
 fn check(seeds: Range<u64>) {
     let (count, mut sums) = (seeds.end - seeds.start, BTreeMap::<&str, u64>::new());
+    let mut failures = Vec::new();
     for seed in seeds {
-        let counts = mirror_model::run(seed).unwrap_or_else(|violation| panic!("seed {seed} {violation}"));
-        for (kind, times) in counts {
-            *sums.entry(kind).or_default() += times;
+        match mirror_model::run(seed) {
+            Ok(counts) => counts
+                .into_iter()
+                .for_each(|(kind, times)| *sums.entry(kind).or_default() += times),
+            Err(violation) => failures.push(format!("seed {seed} {violation}")),
         }
     }
+    let shown = &failures[..failures.len().min(SHOWN_FAILURES_MAX)];
+    assert!(
+        failures.is_empty(),
+        "{} seeds failed\n{}",
+        failures.len(),
+        shown.join("\n\n")
+    );
     println!("{sums:#?}");
     let rare = [("recovery", count / 10), ("undo", count / 200)];
     for (kind, least) in [("flush", 50 * count), ("resync", 5 * count), ("disk-error", count)]
