@@ -125,7 +125,7 @@ impl Step {
                 set_path(request, path)
             }
             Self::BasicAuth(step) => Box::pin(step.run(request.headers_mut(), context.passwords)).await,
-            Self::ForwardAuth(step) => Box::pin(step.run(request, context.caller)).await,
+            Self::ForwardAuth(step) => Box::pin(step.run(request, context.origin, context.caller)).await,
             Self::AllowList(ranges) => {
                 let is_allowed = context.client.is_some_and(|client| any_contains(ranges, client));
                 (!is_allowed).then(|| reply::text(StatusCode::FORBIDDEN, "403 Forbidden\n"))

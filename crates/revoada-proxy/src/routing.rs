@@ -118,6 +118,9 @@ impl Routing {
             let paths = router.host_mut(route.host.as_deref());
             paths.insert(&route.path, route.priority, precedence, target);
         };
+        // A host that has routes for one scheme must not fall to a wildcard in the other, which may be another namespace's.
+        self.http.host_mut(route.host.as_deref());
+        self.https.host_mut(route.host.as_deref());
         match route.http {
             PlainHttp::Serve => insert(&mut self.http, precedence, compiled.clone()),
             PlainHttp::Redirect => {

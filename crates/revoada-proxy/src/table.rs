@@ -39,9 +39,9 @@ pub struct ProxyTable {
 
 /// A route of HTTP requests.
 ///
-/// The most specific host with a route for the request's scheme is chosen first: the name, then its wildcard, then the
-/// routes without a host. Only that host's routes are considered. Among them the highest priority wins, then the longest
-/// path, then an exact path, then a refusal.
+/// The most specific host is chosen first: the name, then its wildcard, then the routes without a host. Only that host's
+/// routes for the request's scheme are considered. Among them the highest priority wins, then the longest path, then an exact
+/// path, then a refusal. If a trusted proxy has ended the client's TLS and no HTTPS route matches, an HTTP route serves.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct HttpRoute {

@@ -11,7 +11,7 @@ use hyper::{Request, Version};
 use super::client::HttpClient;
 use crate::headers::{X_FORWARDED_FOR, X_FORWARDED_HOST, X_FORWARDED_PORT, X_FORWARDED_PROTO, X_REAL_IP};
 use crate::headers::{address_value, client_behind, has_item, join_lines, list_items};
-use crate::headers::{remove_forwarded, remove_hop_by_hop};
+use crate::headers::{remove_forwarded, remove_hop_by_hop, remove_spellings};
 use crate::ip_range::{IpRange, any_contains};
 use crate::middleware::redirect::scheme;
 
@@ -100,6 +100,8 @@ impl RequestHead {
         if any_contains(trusted, peer) {
             head.client = client_behind(headers, peer, trusted);
             head.is_https |= headers.get(&X_FORWARDED_PROTO).is_some_and(|proto| proto == "https");
+            // Most load balancers pass a client's own header on.
+            remove_spellings(headers, &X_REAL_IP);
             real_ip = head.client.map(address_value);
             headers.append(&X_FORWARDED_FOR, client.address.clone());
             join_lines(headers, &X_FORWARDED_FOR, ", ");
@@ -120,7 +122,7 @@ impl RequestHead {
             .entry(&X_FORWARDED_PROTO)
             .or_insert(HeaderValue::from_static(scheme(self.is_https)));
         if let Some(real_ip) = real_ip {
-            headers.entry(&X_REAL_IP).or_insert(real_ip);
+            headers.insert(&X_REAL_IP, real_ip);
         }
         headers.insert(header::HOST, host);
     }

@@ -38,7 +38,7 @@ pub fn answer(client: Arc<HttpClient>, request: Request<Incoming>) -> impl Futur
             Err(reason) => unrouted(&routing, reply::bad_request(reason)),
             Ok(head) => match own_answer(&client.state, &routing, request.uri().path()) {
                 Some(reply) => reply,
-                None => match find_route(&routing, &head, request.uri().path()) {
+                None => match find_route(&routing, &head, client.is_tls, request.uri().path()) {
                     Ok(Some(route)) if request.method() != Method::CONNECT => {
                         follow(route, &client, &head, request, &running).await
                     }
@@ -85,12 +85,20 @@ fn own_answer(state: &ProxyState, routing: &Routing, path: &str) -> Option<Reply
     })
 }
 
-fn find_route<'a>(routing: &'a Routing, head: &RequestHead, path: &str) -> Result<Option<&'a Route>, Malformed> {
-    let router = if head.is_https { &routing.https } else { &routing.http };
-    let paths = router.host(&head.host_name());
-    let route = paths.find(path);
+fn find_route<'a>(
+    routing: &'a Routing,
+    head: &RequestHead,
+    is_tls: bool,
+    path: &str,
+) -> Result<Option<&'a Route>, Malformed> {
+    let host = head.host_name();
+    let secure = head.is_https.then(|| routing.https.host(&host));
+    // Both count behind a trusted proxy that has ended the client's TLS.
+    let plain = (!is_tls).then(|| routing.http.host(&host));
+    let find = |path: &str| secure.into_iter().chain(plain).find_map(|paths| paths.find(path));
+    let route = find(path);
     let other_reading = lenient_reading(path).map_err(|_| "the path contains `..`, or is malformed")?;
-    if other_reading.is_some_and(|other| paths.find(&other).map(Arc::as_ptr) != route.map(Arc::as_ptr)) {
+    if other_reading.is_some_and(|other| find(&other).map(Arc::as_ptr) != route.map(Arc::as_ptr)) {
         return Err("the path belongs to another route once it is decoded");
     }
     Ok(route.map(Arc::as_ref))

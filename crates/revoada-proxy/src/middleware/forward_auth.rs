@@ -7,8 +7,10 @@ use hyper::{Request, Uri};
 use tokio::time::timeout;
 
 use super::invalid::{InvalidMiddleware, settable_header};
+use super::redirect::{RequestOrigin, scheme};
 use crate::body::RequestBody;
-use crate::headers::{X_FORWARDED_METHOD, X_FORWARDED_URI, remove_hop_by_hop, remove_spellings};
+use crate::headers::{X_FORWARDED_FOR, X_FORWARDED_HOST, X_FORWARDED_METHOD, X_FORWARDED_PORT, X_FORWARDED_PROTO};
+use crate::headers::{X_FORWARDED_URI, X_REAL_IP, remove_forwarded, remove_hop_by_hop, remove_spellings};
 use crate::limits::AUTHENTICATION_TIME;
 use crate::reply::{self, Reply};
 use crate::table::ForwardAuth;
@@ -42,10 +44,15 @@ impl ForwardAuthStep {
         })
     }
 
-    pub async fn run(&self, request: &mut Request<RequestBody>, caller: &Caller) -> Option<Reply> {
+    pub async fn run(
+        &self,
+        request: &mut Request<RequestBody>,
+        origin: RequestOrigin<'_>,
+        caller: &Caller,
+    ) -> Option<Reply> {
         let exchange = timeout(
             AUTHENTICATION_TIME,
-            caller.exchange(&self.service, self.question(request)),
+            caller.exchange(&self.service, self.question(request, origin)),
         );
         let late = Err(ExchangeError::NoReplica(NoReplica::Unreachable));
         let verdict = match exchange.await.unwrap_or(late) {
@@ -63,15 +70,19 @@ impl ForwardAuthStep {
     }
 
     /// Returns the GET that describes a request to the server.
-    fn question(&self, request: &Request<RequestBody>) -> Request<RequestBody> {
+    fn question(&self, request: &Request<RequestBody>, origin: RequestOrigin<'_>) -> Request<RequestBody> {
         let mut question = Request::new(RequestBody::default());
         *question.uri_mut() = self.path.clone();
         let headers = question.headers_mut();
         for (name, value) in request.headers() {
-            let is_wanted = self.request_headers.is_empty() || self.request_headers.contains(name);
-            if is_wanted || name.as_str().starts_with("x-forwarded-") {
+            if self.request_headers.is_empty() || self.request_headers.contains(name) {
                 headers.append(name, value.clone());
             }
+        }
+        // Even a trusted proxy may have passed on a client's own headers, so the server learns only what was routed.
+        remove_forwarded(headers);
+        for name in [&X_FORWARDED_FOR, &X_REAL_IP] {
+            headers.extend(request.headers().get(name).map(|value| (name.clone(), value.clone())));
         }
         remove_hop_by_hop(headers);
         // Some servers prefer the headers that nginx is usually set up to send, which a client could choose here.
@@ -84,9 +95,17 @@ impl ForwardAuthStep {
             remove_spellings(headers, &HeaderName::from_static(name));
         }
         headers.insert(header::HOST, self.host.clone());
-        let (method, uri) = (request.method().to_string(), request.uri().to_string());
-        for (name, value) in [(&X_FORWARDED_METHOD, method), (&X_FORWARDED_URI, uri)] {
-            headers.remove(name);
+        let port = origin
+            .authority
+            .port_u16()
+            .unwrap_or(if origin.is_https { 443 } else { 80 });
+        for (name, value) in [
+            (&X_FORWARDED_METHOD, request.method().to_string()),
+            (&X_FORWARDED_PROTO, scheme(origin.is_https).to_owned()),
+            (&X_FORWARDED_HOST, origin.authority.to_string()),
+            (&X_FORWARDED_PORT, port.to_string()),
+            (&X_FORWARDED_URI, request.uri().to_string()),
+        ] {
             headers.extend(HeaderValue::try_from(value).ok().map(|value| (name.clone(), value)));
         }
         question

@@ -100,14 +100,18 @@ async fn forward_authentication_decides_and_names_the_user() {
         let answer = format!("HTTP/1.1 {answer}\r\nConnection: close\r\nContent-Length: 0\r\n\r\n");
         stream.write_all(answer.as_bytes()).await.unwrap();
     });
-    let (proxy, web) = proxy_with(vec![Middleware::ForwardAuth(ForwardAuth {
+    let (mut proxy, web) = proxy_with(vec![Middleware::ForwardAuth(ForwardAuth {
         url: "http://auth:9091/verify?a".into(),
         backend: backend(&[&server.await]),
         request_headers: Vec::new(),
         response_headers: vec!["Remote-User".into(), "Remote-Groups".into()],
     })])
     .await;
-    let head = "POST /in HTTP/1.1\r\nHost: a.test\r\nConnection: close\r\nContent-Length: 1\r\n";
+    proxy
+        .change(|table| table.trusted_proxies = vec!["127.0.0.1".parse().unwrap()])
+        .await;
+    let head = "POST /in HTTP/1.1\r\nHost: a.test\r\nConnection: close\r\nContent-Length: 1\r\n\
+                X-Forwarded-Host: public.test\r\nX-Real-Ip: root\r\n";
     let passed = proxy.send(format!("{head}Remote-User: root\r\nRemote_Groups: root\r\n\r\nx"));
     let response = expect(passed, 200, &["remote-user: ada\n", "body: x."]).await;
     assert!(!response.contains("root"), "{response}");

@@ -152,3 +152,21 @@ async fn the_health_path_fails_during_a_drain_while_routes_are_served() {
     expect(proxy.get("a.test", HEALTH_PATH, ""), 503, &["draining"]).await;
     expect(proxy.get("a.test", "/", ""), 200, &["web got"]).await;
 }
+
+#[tokio::test]
+async fn a_host_keeps_its_requests_in_the_scheme_for_which_it_has_no_route() {
+    let (own, other) = (EchoReplica::start("own").await, EchoReplica::start("other").await);
+    let (mut plain, mut secure) = (
+        route_to("plain.test", &[&own.replica]),
+        route_to("secure.test", &[&own.replica]),
+    );
+    (plain.https, secure.http) = (false, PlainHttp::Ignore);
+    let mut proxy = TestProxy::start(vec![plain, secure, route_to("*.test", &[&other.replica])]).await;
+    proxy
+        .change(|table| table.trusted_proxies = vec!["127.0.0.1".parse().unwrap()])
+        .await;
+    expect(proxy.get("secure.test", "/", ""), 404, &[]).await;
+    for host in ["plain.test", "secure.test"] {
+        expect(proxy.get(host, "/", "X-Forwarded-Proto: https\r\n"), 200, &["own got"]).await;
+    }
+}
