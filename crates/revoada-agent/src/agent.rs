@@ -17,8 +17,8 @@ use revoada_net::backoff::Backoff;
 use revoada_net::byte_stream::ByteStream;
 use revoada_net::task;
 use revoada_scheduler::{
-    Allocation, AllocationState, JobVersion, NetworkChange, NetworkView, NodeAssignment, NodeFingerprint, VolumeReport,
-    VolumeSizes, WorkId,
+    Allocation, AllocationState, JobVersion, MirrorReport, NetworkChange, NetworkView, NodeAssignment, NodeFingerprint,
+    VolumeReport, VolumeSizes, WorkId,
 };
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -28,18 +28,23 @@ use crate::allocation::{AgentShared, AllocationRunner, StoredAllocation};
 use crate::checks::CheckResult;
 use crate::containers::ContainerDrivers;
 use crate::driver::RunningTask;
+use crate::hooks::mirrors::machine::MirrorCapacity;
 use crate::hooks::network::{self, NetworkHook};
 use crate::hooks::volumes::{NodeVolumes, VolumeHook};
-use crate::hooks::{AllocationHook, HookList};
+use crate::hooks::{AllocationHook, HookList, mirrors};
 use crate::settings::AgentSettings;
 use crate::supervisor::halt;
 use crate::supervisor::protocol::LeaseDeadlines;
 use crate::task::AllocationContext;
 use crate::usage::{self, NodeUsage};
-use crate::{cleanup, driver_detection, fingerprint, folders, network_view, signals};
+use crate::{cleanup, driver_detection, fingerprint, folders, network_view, signals, standby};
 
 /// The first and the longest pause before the agent tries again to kill the tasks of a stray.
 const HALT_RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
+
+/// The longest wait for the tasks that use mirrored volumes when the machine shuts down, and then for the unmounts. systemd
+/// kills the node after 90 s.
+const SHUTDOWN_STEP_MAX: Duration = Duration::from_secs(25);
 
 /// The leader's permission to run exclusive allocations.
 #[derive(Debug, Clone)]
@@ -100,7 +105,11 @@ impl NodeAgent {
             folders::create_private(&own.folder)?;
             let ids = folders::allocation_ids(&own.folder).into_iter();
             let stored: Vec<_> = ids.map(|id| (id, StoredAllocation::read(&own.folder, id))).collect();
-            io::Result::Ok((stored, fingerprint::of_machine(&own), network_view::load(&own.folder)))
+            let mut machine = fingerprint::of_machine(&own);
+            if let Some(capacity) = MirrorCapacity::measure(&own) {
+                capacity.describe(&mut machine);
+            }
+            io::Result::Ok((stored, machine, network_view::load(&own.folder)))
         });
         let (stored, machine, view) = found.await?;
         let network = watch::Sender::new(Arc::new(view));
@@ -158,6 +167,22 @@ impl NodeAgent {
         agent.spawn(Box::pin(async move {
             let resume = crate::backup::pause::end_abandoned(&shared);
             shared.detached.run_until_cancelled(resume).await;
+        }));
+        let shared = Arc::clone(&agent.shared);
+        agent.spawn(Box::pin(async move {
+            let restart_users = |users: &BTreeSet<WorkId>| {
+                for runner in users.iter().filter_map(|id| shared.runner(*id)) {
+                    runner.restart_because("A mirrored volume has to be mounted again");
+                }
+            };
+            let keep = async {
+                tokio::join!(
+                    shared.volumes.mirrors.keep(&restart_users),
+                    mirrors::machine::follow(&shared.settings, &shared.fingerprint),
+                    standby::keep(&shared),
+                )
+            };
+            shared.detached.run_until_cancelled(Box::pin(keep)).await;
         }));
         let (shared, private) = (Arc::clone(&agent.shared), Arc::clone(&agent.private));
         agent.spawn(Box::pin(async move {
@@ -347,6 +372,40 @@ impl NodeAgent {
         self.shared.volumes.report()
     }
 
+    /// Takes note of the volumes that the leader has stored; none if it stores none. A task waits for that with a new one.
+    pub fn note_stored_volumes(&self, stored: Option<Arc<VolumeReport>>) {
+        self.shared.volumes.note_stored(stored);
+    }
+
+    /// Returns the state of its copies of mirrored volumes; none until it has read them, and if it serves none.
+    pub fn mirrors(&self) -> watch::Receiver<Option<Arc<MirrorReport>>> {
+        self.shared.volumes.mirrors.report()
+    }
+
+    /// If the machine is shutting down, stops the tasks that use mirrored volumes and unmounts those. Later in the shutdown
+    /// the network is gone, so their last writes could reach no other copy.
+    pub async fn prepare_shutdown(&self) {
+        let copies = &self.shared.volumes.mirrors;
+        if !copies.has_copies() || !mirrors::machine::is_shutting_down().await {
+            return;
+        }
+        self.shared.fingerprint.send_modify(mirrors::machine::announce_shutdown);
+        let runners = Vec::from_iter(copies.users().into_iter().filter_map(|id| self.shared.runner(id)));
+        runners.iter().for_each(|runner| runner.stop());
+        let ended = futures::future::join_all(runners.iter().map(|runner| runner.ended()));
+        drop(tokio::time::timeout(SHUTDOWN_STEP_MAX, ended).await);
+        drop(tokio::time::timeout(SHUTDOWN_STEP_MAX, copies.close()).await);
+    }
+
+    /// Ends the engines of its copies, after it has detached.
+    async fn stop_copies(&self) {
+        let folder = self.shared.settings.folder.clone();
+        let stop = move || mirrors::binding::unbind_all(&folder).and(mirrors::folders::stop_all(&folder, true));
+        if let Err(error) = task::blocking(stop).await {
+            tracing::warn!(error = %ErrorChain(&error), "cannot stop the copies of mirrored volumes");
+        }
+    }
+
     /// Returns the CPU time, memory, restarts and health of its tasks, in Prometheus' text format without an end marker.
     pub fn metrics(&self) -> String {
         usage::metrics_text(&self.shared, self.usage())
@@ -365,6 +424,9 @@ impl NodeAgent {
         self.private.tasks.wait().await;
         // The runners refer to the agent.
         self.shared.runners.lock().clear();
+        if self.shared.volumes.mirrors.is_closed() {
+            self.stop_copies().await;
+        }
     }
 
     /// Stops all tasks as their jobs say, and then detaches: for a node that leaves the cluster.
@@ -377,6 +439,7 @@ impl NodeAgent {
             runner.publish();
         }
         self.detach().await;
+        self.stop_copies().await;
         let folder = self.shared.settings.folder.clone();
         task::blocking(move || network::lender::stop(&folder)).await;
     }

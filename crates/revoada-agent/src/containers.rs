@@ -32,7 +32,7 @@ mod tests;
 mod trust_rules;
 mod usage;
 mod volume_files;
-mod volume_folders;
+pub(crate) mod volume_folders;
 
 use std::collections::BTreeMap;
 use std::io::{self, Write as _};
@@ -56,8 +56,8 @@ use self::options::ContainerOptions;
 use self::pulled_images::ImageUses;
 use self::pulls::ImagePulls;
 use crate::driver::{
-    AllocationResources, CommandLine, ForwardedPort, RunningTask, TaskDriver, TaskLaunch, TaskProgress, TaskSetupError,
-    TaskUsage, WantedVolume,
+    AllocationResources, CommandLine, ContainerControl, ForwardedPort, RunningTask, TaskDriver, TaskLaunch,
+    TaskProgress, TaskSetupError, TaskUsage, WantedVolume,
 };
 use crate::settings::AgentSettings;
 use crate::task::{AllocationContext, TaskContext};
@@ -87,6 +87,14 @@ pub(crate) struct ContainerDrivers {
     pub has_strays: AtomicBool,
     /// Held while leftovers are deleted.
     cleaning: tokio::sync::Mutex<()>,
+}
+
+/// An image that was pulled before any task needs it.
+pub(crate) struct PulledImage {
+    /// Its id.
+    pub id: String,
+    /// The folders for which its task would get volumes of the image.
+    pub kept_folders: Vec<String>,
 }
 
 /// The result of a check of the engine.
@@ -236,6 +244,22 @@ impl ContainerDrivers {
         Ok(image)
     }
 
+    /// Pulls the image of a task that may start here later.
+    pub async fn pull_in_advance(&self, task: &TaskContext) -> Result<PulledImage, TaskSetupError> {
+        let engine = self.engine().await?;
+        let image = Box::pin(self.pulls.ensure(&engine, task, &drop)).await?;
+        self.note_image_use(&image.id);
+        Ok(PulledImage {
+            kept_folders: mounts::kept_folders(task, &image.data_folders).map_err(invalid)?,
+            id: image.id,
+        })
+    }
+
+    /// Counts an image as used now, so that it is not deleted.
+    pub fn note_image_use(&self, id: &str) {
+        self.image_uses.touch(id);
+    }
+
     async fn create_container(
         &self,
         task: &TaskContext,
@@ -267,16 +291,24 @@ impl ContainerDrivers {
             Some(network) if arguments::joins_group(task).map_err(invalid)? => network.join(task).await?,
             _ => Vec::new(),
         };
-        let mut volumes = BTreeMap::new();
+        let (mut volumes, mut mirrored) = (BTreeMap::new(), BTreeMap::new());
         if let Some(provider) = &resources.volumes {
             let named = mounts::named_volumes(task).map_err(invalid)?.into_iter();
             let of_image = kept.into_iter().map(WantedVolume::OfImage);
             for volume in named.map(WantedVolume::Named).chain(of_image).collect::<Vec<_>>() {
                 let engine_name = provider.provide(task, &volume, progress).await?;
+                mirrored.extend(
+                    provider
+                        .mirrored(&engine_name)
+                        .map(|place| (engine_name.clone(), place)),
+                );
                 volumes.insert(volume, engine_name);
             }
         }
-        Box::pin(volume_folders::prepare(&engine, task, &volumes, &mut flags, progress)).await?;
+        Box::pin(volume_folders::prepare(
+            &engine, task, &volumes, &mirrored, &mut flags, progress,
+        ))
+        .await?;
         let copies = bind_copies::BindCopies::parse(task).map_err(invalid)?;
         Box::pin(copies.write(task)).await?;
         if engine.is_podman {
@@ -293,6 +325,7 @@ impl ContainerDrivers {
         let created = Box::pin(create(&engine, &command, &name, &ports, "create container")).await;
         drop(tokio::fs::remove_file(task_files(task).join(ENV_FILE)).await);
         let id = created?;
+        Box::pin(volume_folders::confirm_mirrored(&engine, &mirrored, &id)).await?;
         Box::pin(copies.give_to_user(&engine, task, &id, progress)).await?;
         if engine.is_podman {
             Box::pin(podman::create_working_directory(&engine, task, &image, &id)).await?;
@@ -300,7 +333,10 @@ impl ContainerDrivers {
         Ok(TaskLaunch {
             run: attachment::start(&engine, task, &id)?,
             stop_signal: image.stop_signal,
-            container: Some(attachment::control(&engine, task, id)),
+            container: Some(ContainerControl {
+                copies: mirrored.into_values().map(|place| place.copy).collect(),
+                ..attachment::control(&engine, task, id)
+            }),
         })
     }
 

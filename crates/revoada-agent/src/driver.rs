@@ -58,6 +58,9 @@ pub(crate) struct ContainerControl {
     pub attach_again: Option<CommandLine>,
     /// The container's full id. It is in `/proc/PID/cgroup` or `/proc/PID/mountinfo` of its processes.
     pub id: String,
+    /// The folders of the copies from which it has mirrored volumes.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub copies: Vec<PathBuf>,
 }
 
 /// The reason why a task cannot start.
@@ -132,6 +135,17 @@ pub(crate) trait VolumeProvider: Send + Sync {
         volume: &WantedVolume,
         progress: TaskProgress<'_>,
     ) -> Result<String, TaskSetupError>;
+
+    /// Returns the place of a mirrored volume by the engine's name for it; none for an ordinary volume.
+    fn mirrored(&self, engine_name: &str) -> Option<MirroredPlace>;
+}
+
+/// The place of a mirrored volume on a node.
+pub(crate) struct MirroredPlace {
+    /// The folder of the copy from which it is mounted.
+    pub copy: PathBuf,
+    /// The folder with its files, which exists only while it is mounted.
+    pub files: PathBuf,
 }
 
 /// A task that runs.

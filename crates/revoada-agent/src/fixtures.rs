@@ -108,6 +108,7 @@ fn settings(folder: &std::path::Path) -> AgentSettings {
         engine: None,
         registry: None,
         watchdog: None,
+        mirror_key: None,
         peers: Arc::new(|_| Box::pin(std::future::pending())),
         switch: None,
     }

@@ -8,7 +8,7 @@ use std::process::{Command, ExitCode};
 
 use revoada_core::error::ErrorChain;
 
-use crate::hooks::{network, volumes};
+use crate::hooks::{mirrors, network, volumes};
 use crate::supervisor::{self, guard, halt};
 use crate::{backup, cgroups, confinement, containers, folders};
 
@@ -19,6 +19,10 @@ pub fn helper_main(arguments: &[OsString]) -> ExitCode {
     let result = match (name.and_then(|name| name.to_str()), rest.unwrap_or_default()) {
         (Some("network"), rest) => return network::holder_main(rest),
         (Some("gateway"), [folder]) => network::lender::lender_main(folder.as_ref()),
+        (Some("mirror"), rest) => {
+            cgroups::leave_service();
+            return revoada_mirror_engine::engine_main(rest);
+        }
         (Some("hosts"), []) => writeln!(io::stdout(), "{}", network::holder::describe()),
         (Some("detached"), [program, rest @ ..]) => {
             cgroups::leave_service();
@@ -57,17 +61,43 @@ pub fn helper_main(arguments: &[OsString]) -> ExitCode {
     )
 }
 
-/// Ends all tasks, containers and supervisors and the switch of the agent with this folder, whose node does not run, and
-/// waits for that: as their jobs say if `gently`, for 30 s at most, otherwise as a power loss does. Returns their number; 0
-/// without the folder.
+/// Ends all tasks, containers, supervisors and engines of copies and the switch of the agent with this folder, whose node
+/// does not run, and waits for that: as their jobs say if `gently`, for 30 s at most, otherwise as a power loss does. Returns
+/// their number; 0 without the folder.
 ///
 /// # Errors
 /// A process survives SIGKILL, or the engine does not delete a container.
 pub fn kill_tasks(folder: &Path, gently: bool) -> io::Result<usize> {
+    // A task that waits for a stalled volume survives SIGKILL.
+    let cut = if gently {
+        Ok(())
+    } else {
+        mirrors::folders::stop_all(folder, false)
+    };
     let count = halt::halt(folder, &folders::allocation_ids(folder), gently);
     let switch = revoada_switch::end_switch(&folder.join(revoada_switch::FOLDER_NAME));
     network::lender::stop(folder);
-    containers::remove_all(folder).and(switch).and(count)
+    let removed = containers::remove_all(folder).and(mirrors::binding::unbind_all(folder));
+    cut.and(removed)
+        .and(switch)
+        .and(mirrors::folders::stop_all(folder, gently))
+        .and(count)
+}
+
+/// Stops the tasks of the agent with this folder gently, and unmounts its mirrored volumes, if it has any mounted. Its other
+/// copies keep answering their writers, until [`kill_tasks`].
+///
+/// # Errors
+/// As for [`kill_tasks`].
+pub fn stop_writers(folder: &Path) -> io::Result<()> {
+    let mounted = mirrors::folders::mounted_copies(folder);
+    if mounted.is_empty() {
+        return Ok(());
+    }
+    halt::halt(folder, &folders::allocation_ids(folder), true)?;
+    containers::remove_all(folder)?;
+    mirrors::binding::unbind_all(folder)?;
+    mirrors::folders::stop_engines(&mounted, true)
 }
 
 /// Deletes the named volumes of the agent with this folder from the container engine, after [`kill_tasks`] and before

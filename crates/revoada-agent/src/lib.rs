@@ -39,6 +39,7 @@ mod processes;
 mod routes;
 mod settings;
 mod signals;
+mod standby;
 mod subprocess;
 mod supervisor;
 #[expect(
@@ -59,9 +60,10 @@ pub use backup::messages::{
     CopyMethod, NodeBackupEvent, NodeBackupOrder, OrderedVolume, SavedVolume, VolumeRestoreOrder,
 };
 pub use duplex::body_of;
-pub use helpers::{delete_volumes, helper_main, kill_tasks};
+pub use helpers::{delete_volumes, helper_main, kill_tasks, stop_writers};
+pub use hooks::mirrors::folders::mirror_copies_folder;
 pub use hooks::network::gateway::{INGRESS_LENDER_SOCKET, INGRESS_RELAY_SOCKET};
 pub use hooks::{AllocationHook, HookError, HookedAllocation};
 pub use preflight::refusals_of_nodes;
-pub use settings::{AgentSettings, LoopbackRegistry, NodeAddress, PeerDialer};
+pub use settings::{AgentSettings, LoopbackRegistry, MirrorKey, NodeAddress, PeerDialer};
 pub use tunnel::tunnel;

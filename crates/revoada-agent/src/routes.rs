@@ -102,6 +102,13 @@ impl NodeAgent {
         if request.uri().path() == "/v1/client/volumes" {
             return json_answer(&json!(self.volume_sizes().await));
         }
+        if request.uri().path() == "/v1/client/resyncs" {
+            return json_answer(&json!(self.shared().volumes.mirrors.resyncs()));
+        }
+        if request.uri().path() == "/v1/client/image-volumes" {
+            let answer = volume_data::of_images(self.clone(), request.into_body()).await;
+            return answer.unwrap_or_else(ClientRefusal::into_answer);
+        }
         if request.uri().path() == "/v1/client/volume-backup" {
             let answer = volume_data::back_up(self.clone(), request.into_body()).await;
             return answer.unwrap_or_else(ClientRefusal::into_answer);

@@ -74,10 +74,20 @@ pub struct AgentSettings {
     pub registry: Option<LoopbackRegistry>,
     /// The device that resets the machine if exclusive work cannot be killed.
     pub watchdog: Option<PathBuf>,
+    /// The key with which it serves copies of mirrored volumes; none if it serves none.
+    pub mirror_key: Option<Arc<MirrorKey>>,
     /// The way to other allocations.
     pub peers: PeerDialer,
     /// The node's switch; without one, allocations get no address.
     pub switch: Option<revoada_switch::SwitchHandle>,
+}
+
+/// The key of a node, by which the engines of copies recognize each other.
+pub struct MirrorKey {
+    /// Its public half.
+    pub public: [u8; 32],
+    /// The private key, in PKCS #8.
+    pub pkcs8: Vec<u8>,
 }
 
 /// Returns the registries that the cluster mirrors. It may block.

@@ -12,20 +12,25 @@ use axum::Router;
 use axum::extract::Request;
 use parking_lot::Mutex;
 use revoada_attest::NodeId;
-use revoada_core::Digest;
 use revoada_core::declaration::{FaceSpec, UpstreamRegistry};
 use revoada_core::error::ErrorKind;
 use revoada_core::placement::NodeSite;
+use revoada_core::text::counted;
+use revoada_core::{Digest, FeatureLevel};
 use revoada_ingress::{IngressParts, IngressService};
 use revoada_jobs::{
-    AgentSettings, AllocationHook, HostVolume, JobsService, JobsSettings, LeaderSettings, LoopbackRegistry, NOMAD_PATH,
-    NodeAddress, WorkId, WorkRoster,
+    AgentSettings, AllocationHook, HostVolume, JobsService, JobsSettings, LeaderSettings, LoopbackRegistry, MirrorKey,
+    NOMAD_PATH, NodeAddress, WorkId, WorkRoster,
 };
 use revoada_mesh::addresses::OwnAddress;
+use revoada_mesh::consensus::Consensus;
 use revoada_node::SubsystemContext;
-use revoada_node::subsystem::{Subsystem, SubsystemStop};
+use revoada_node::subsystem::{LeaderRefusal, Subsystem, SubsystemStop};
 use revoada_rpc::NodeRpc;
+use revoada_store::HealthCheck;
 use revoada_store::access::AuthenticatedCaller;
+use revoada_store::admin::RoleRequest;
+use revoada_store::admin::departure::{Departure, DepartureBlocker};
 use tokio_util::sync::CancellationToken;
 
 use listener::NomadListeners;
@@ -43,6 +48,8 @@ pub(crate) struct NodeJobs {
     service: JobsService,
     /// The listeners of Nomad's API, until they are served. An untrusted node has none.
     listeners: Mutex<Option<NomadListeners>>,
+    /// The consensus of a trusted node.
+    consensus: Option<Consensus>,
 }
 
 /// A node, as its agent needs it.
@@ -59,6 +66,8 @@ pub(crate) struct AgentPlace<'a> {
     pub upstreams: MirroredRegistries,
     pub hooks: Vec<Arc<dyn AllocationHook>>,
     pub switch: Option<revoada_network::SwitchHandle>,
+    /// The key with which it serves copies of mirrored volumes. An untrusted node serves none.
+    pub mirror_key: Option<Arc<MirrorKey>>,
 }
 
 impl NodeJobs {
@@ -81,6 +90,10 @@ impl NodeJobs {
             roster: host.roster.clone(),
             hooks: std::mem::take(&mut host.hooks),
             switch: host.switch.clone(),
+            mirror_key: Some(Arc::new(MirrorKey {
+                public: *node.member.key().id().as_bytes(),
+                pkcs8: node.member.key().to_pkcs8_der(),
+            })),
             upstreams: Arc::new(move || content.upstream_registries()),
         };
         let leader = LeaderSettings {
@@ -116,6 +129,7 @@ impl NodeJobs {
             path: folder.clone(),
             source,
         };
+        let consensus = leader.as_ref().map(|leader| leader.consensus.clone());
         let settings = JobsSettings {
             agent: agent_settings(&place, place.rpc.me(), &folder).map_err(failed)?,
             hooks: place.hooks,
@@ -126,6 +140,7 @@ impl NodeJobs {
         Ok(Self {
             service: Box::pin(JobsService::start(settings)).await.map_err(failed)?,
             listeners: Mutex::default(),
+            consensus,
         })
     }
 
@@ -181,11 +196,6 @@ impl Subsystem for NodeJobs {
         Router::new().nest_service(NOMAD_PATH, answer)
     }
 
-    fn health(&self, _now_ms: u64) -> Option<revoada_store::HealthCheck> {
-        let conflict = self.service.range_conflict()?;
-        Some(revoada_store::HealthCheck::warning("container-range", &conflict))
-    }
-
     async fn run(&self, shutdown: CancellationToken) {
         let listeners = self.listeners.lock().take();
         let listen = async {
@@ -194,6 +204,49 @@ impl Subsystem for NodeJobs {
             }
         };
         futures::join!(self.service.run(), listen);
+    }
+
+    /// The check has only a number, because every user may read it.
+    fn health(&self, _now_ms: u64) -> Option<HealthCheck> {
+        let count = self.service.degraded_mirrors();
+        if count == 0 {
+            return Some(HealthCheck::warning("container-range", &self.service.range_conflict()?));
+        }
+        Some(HealthCheck {
+            name: "volumes".to_owned(),
+            ok: false,
+            detail: format!(
+                "{} too few copies in sync: `revoada volume list -A` shows the copies",
+                counted(count.into(), "mirrored volume has", "mirrored volumes have")
+            ),
+        })
+    }
+
+    /// Refuses the removal of a node that has the last copy in sync of a mirrored volume.
+    async fn blockers(&self, node: NodeId, departure: Departure) -> Result<Vec<DepartureBlocker>, LeaderRefusal> {
+        let consensus = self.consensus.as_ref();
+        let Some(consensus) = consensus.filter(|consensus| {
+            departure.role_request() == RoleRequest::Remove
+                && consensus.read(|state| state.feature_level()) >= FeatureLevel::up_to(7)
+        }) else {
+            return Ok(Vec::new());
+        };
+        let leaving: Vec<NodeId> = consensus.read(|state| {
+            let leaving = state.roles().members().filter(|record| record.leaving);
+            leaving.map(|record| record.id).collect()
+        });
+        match self.service.removal_refusal(node, &leaving).await {
+            Ok(None) => Ok(Vec::new()),
+            Ok(Some(reason)) => Err(LeaderRefusal::new(ErrorKind::Conflict, reason)),
+            Err(_) => Err(LeaderRefusal::new(
+                ErrorKind::Unavailable,
+                "the leader has not taken over the jobs yet, and cannot check the node's volumes",
+            )),
+        }
+    }
+
+    async fn wind_down(&self) {
+        self.service.wind_down().await;
     }
 
     /// Ends the agent. Its tasks run on for the node's next start, unless the node was removed.
@@ -247,6 +300,7 @@ fn agent_settings(place: &AgentPlace<'_>, node: NodeId, folder: &Path) -> io::Re
         engine: jobs.engine,
         registry,
         watchdog: config.watchdog.clone(),
+        mirror_key: place.mirror_key.clone(),
         peers: Arc::new(|_| Box::pin(async { Err(io::ErrorKind::NotConnected.into()) })),
         switch: place.switch.clone(),
     })

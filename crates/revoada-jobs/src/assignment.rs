@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use revoada_scheduler::{
-    Allocation, JobVariable, JobVersion, NamespaceService, NamespacedName, NetworkChange, NodeAssignment,
+    Allocation, CopyOrder, JobVariable, JobVersion, NamespaceService, NamespacedName, NetworkChange, NodeAssignment,
     PeerAllocation, VolumeRecord, WorkId,
 };
 use serde::{Deserialize, Serialize};
@@ -32,6 +32,8 @@ struct AssignmentChange {
     peers: Option<Vec<PeerAllocation>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     volumes: Option<Vec<Arc<VolumeRecord>>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    mirrors: Option<Vec<Arc<CopyOrder>>>,
 }
 
 /// An item with a change of the network instead, which nodes receive from feature level 7.
@@ -66,6 +68,7 @@ pub struct StreamedAssignment {
     services: Vec<NamespaceService>,
     peers: Vec<PeerAllocation>,
     volumes: Vec<Arc<VolumeRecord>>,
+    mirrors: Vec<Arc<CopyOrder>>,
 }
 
 fn by_id(allocation: Arc<Allocation>) -> (WorkId, Arc<Allocation>) {
@@ -110,6 +113,7 @@ impl StreamedAssignment {
             services: replace_list(&mut self.services, next.services),
             peers: replace_list(&mut self.peers, next.peers),
             volumes: replace_list(&mut self.volumes, next.volumes),
+            mirrors: replace_list(&mut self.mirrors, next.mirrors),
         };
         if std::mem::replace(&mut self.has_begun, true) && change == AssignmentChange::default() {
             return None;
@@ -146,6 +150,7 @@ impl StreamedAssignment {
             services: self.services.clone(),
             peers: self.peers.clone(),
             volumes: self.volumes.clone(),
+            mirrors: self.mirrors.clone(),
         }))
     }
 
@@ -162,6 +167,7 @@ impl StreamedAssignment {
         self.services = change.services.unwrap_or_else(|| std::mem::take(&mut self.services));
         self.peers = change.peers.unwrap_or_else(|| std::mem::take(&mut self.peers));
         self.volumes = change.volumes.unwrap_or_else(|| std::mem::take(&mut self.volumes));
+        self.mirrors = change.mirrors.unwrap_or_else(|| std::mem::take(&mut self.mirrors));
     }
 }
 
@@ -179,6 +185,7 @@ mod tests {
             allocations: allocations.iter().map(allocation).map(Arc::new).collect(),
             variables: has_variable.then(Arc::default).into_iter().collect(),
             volumes: has_variable.then(Arc::default).into_iter().collect(),
+            mirrors: has_variable.then(Arc::default).into_iter().collect(),
             ..NodeAssignment::default()
         }
     }

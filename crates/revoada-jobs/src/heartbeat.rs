@@ -2,7 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -32,6 +32,8 @@ pub struct AgentLink {
     pub wants_lease: Notify,
     /// A leader has answered as it does from feature level 7 on.
     pub is_leader_upgraded: AtomicBool,
+    /// The number of mirrored volumes that lack copies, by the last answer.
+    pub degraded_mirrors: AtomicU32,
 }
 
 impl AgentLink {
@@ -43,18 +45,20 @@ impl AgentLink {
     async fn beat(&self) {
         let (mut fingerprint, mut states) = (self.agent.fingerprint(), self.agent.states());
         let (mut volumes, mut reporter) = (self.agent.volumes(), HeartbeatReporter::default());
+        let mut mirrors = self.agent.mirrors();
         let (mut target, mut attempts, mut pauses) = (None, 0, Backoff::new(LEADER_POLL_INTERVAL, SILENCE_MIN / 4));
         loop {
             let Some(to) = target.or_else(|| self.guess(attempts)) else {
                 pauses.wait().await;
                 continue;
             };
-            let heartbeat = reporter.next_heartbeat(
+            let mut heartbeat = reporter.next_heartbeat(
                 &fingerprint.borrow_and_update(),
                 &states.borrow_and_update(),
                 // After the states, so that the leader learns of no task before its volumes.
                 volumes.borrow_and_update().clone(),
             );
+            reporter.add_mirrors(&mut heartbeat, mirrors.borrow_and_update().clone());
             let answer = match self.send(to, encode(&heartbeat)).await {
                 Ok(answer) => answer,
                 Err(redirect) => {
@@ -68,6 +72,8 @@ impl AgentLink {
             self.is_leader_upgraded
                 .fetch_or(answer.takes_volumes, Ordering::Relaxed);
             let (pause, leader) = (reporter.answered(to, heartbeat, &answer), reporter.leader());
+            self.agent.note_stored_volumes(reporter.stored_volumes());
+            (self.degraded_mirrors).store(answer.degraded_mirrors.unwrap_or(0), Ordering::Relaxed);
             self.leader
                 .send_if_modified(|last| std::mem::replace(last, leader) != leader);
             if let Some(pause) = pause {
@@ -77,6 +83,7 @@ impl AgentLink {
                     Ok(()) = states.changed() => {}
                     Ok(()) = fingerprint.changed() => {}
                     Ok(()) = volumes.changed() => {}
+                    Ok(()) = mirrors.changed() => {}
                 }
             }
         }

@@ -30,8 +30,8 @@ pub use images::images_of_jobs;
 pub use leader::{JobsLeader, LeaderSettings, StaleReads, announce_restored_volumes};
 pub use message::nomad_refusal;
 pub use revoada_agent::{
-    AgentSettings, AllocationHook, CopyMethod, LoopbackRegistry, NodeAddress, NodeBackupEvent, NodeBackupOrder,
-    OrderedVolume, SavedVolume, VolumeRestoreOrder,
+    AgentSettings, AllocationHook, CopyMethod, LoopbackRegistry, MirrorKey, NodeAddress, NodeBackupEvent,
+    NodeBackupOrder, OrderedVolume, SavedVolume, VolumeRestoreOrder,
 };
 pub use revoada_nomad::{JobsMember, WorkFailure};
 pub use revoada_scheduler::{HostVolume, WorkId};

@@ -248,7 +248,7 @@ impl RunningBackend {
         })
     }
 
-    /// Reads the ConfigMaps and Secrets of a resource: from the same request, or else from the store.
+    /// Reads the ConfigMaps, Secrets and claims of a resource: from the same request, or else from the store.
     async fn referenced_by(&self, resource: &Resource, beside: &[Resource]) -> Result<ReferencedDocuments, StoreError> {
         let mut documents = ReferencedDocuments::new();
         for reference in PodJob::references(&resource.content) {

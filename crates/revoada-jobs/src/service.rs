@@ -1,6 +1,6 @@
 //! The jobs of one node: its agent, its links, and the leader's part while it leads.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::{Arc, OnceLock, Weak};
 
@@ -89,6 +89,7 @@ impl JobsService {
                 leader: watch::Sender::new(None),
                 wants_lease: Notify::new(),
                 is_leader_upgraded: false.into(),
+                degraded_mirrors: 0.into(),
             },
             settings: leader.map(Arc::new),
             term: watch::Sender::new(None),
@@ -124,6 +125,37 @@ impl JobsService {
     /// Returns this node's agent.
     pub fn agent(&self) -> NodeAgent {
         self.0.link.agent.clone()
+    }
+
+    /// Hands this node's mirrored volumes over, if its machine is shutting down. Call it while [`Self::run`] still runs.
+    pub async fn wind_down(&self) {
+        Box::pin(self.0.link.agent.prepare_shutdown()).await;
+    }
+
+    /// Returns the number of mirrored volumes that have fewer copies in sync than they should.
+    pub fn degraded_mirrors(&self) -> u32 {
+        match self.leading() {
+            Some(leader) => leader.cluster().states().borrow().degraded_mirrors(),
+            None => self.0.link.degraded_mirrors.load(std::sync::atomic::Ordering::Relaxed),
+        }
+    }
+
+    /// Returns the reason why a node must not be removed, given the others that are `leaving`.
+    ///
+    /// # Errors
+    /// This node does not lead the jobs, or not yet.
+    pub async fn removal_refusal(
+        &self,
+        node: NodeId,
+        leaving: &[NodeId],
+    ) -> Result<Option<String>, revoada_nomad::JobsUnavailable> {
+        let leader = self.leading().ok_or(revoada_nomad::JobsUnavailable)?;
+        let (cluster, id) = (leader.cluster(), |node: &NodeId| WorkId::of_bytes(node.as_bytes()));
+        let leaving: BTreeSet<WorkId> = leaving.iter().map(id).collect();
+        Ok(cluster
+            .newest()
+            .await?
+            .removal_refusal(id(&node), &leaving, cluster.now_ns()))
     }
 
     /// Returns the metrics of this node's tasks, in Prometheus' text format without an end marker.

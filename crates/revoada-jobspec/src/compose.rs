@@ -18,6 +18,7 @@ mod folders;
 mod limits;
 mod load;
 mod merge;
+mod mirrors;
 mod modes;
 mod mounts;
 mod networks;

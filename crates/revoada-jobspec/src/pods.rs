@@ -8,6 +8,7 @@ mod backup;
 mod batch;
 mod container;
 mod environment;
+mod mirrors;
 mod placement;
 mod probes;
 mod reader;
@@ -22,7 +23,7 @@ use revoada_core::FeatureLevel;
 use revoada_core::go_syntax::SECOND_NS;
 use revoada_scheduler::limits::{VARIABLE_BYTES_MAX, VARIABLE_PATH_BYTES_MAX};
 use revoada_scheduler::rollout_rules::MONITOR_NS;
-use revoada_scheduler::{META_ORDERED_INIT, META_RESTART};
+use revoada_scheduler::{META_MIRRORS, META_ORDERED_INIT, META_RESTART, mirrors_entry};
 use serde_json::{Value, json};
 
 use crate::InvalidJob;
@@ -45,23 +46,26 @@ const DEPLOYMENT_FIELDS: &str = "replicas:number selector:map template:map strat
 const STATEFUL_SET_FIELDS: &str = "replicas:number selector:map template:map updateStrategy:map minReadySeconds:number \
     volumeClaimTemplates:list serviceName:text ~podManagementPolicy ~revisionHistoryLimit ~persistentVolumeClaimRetentionPolicy";
 
-/// A ConfigMap or a Secret in the namespace of the resource that refers to it.
+/// A ConfigMap, a Secret or a claim in the namespace of the resource that refers to it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct DocumentReference {
-    /// `ConfigMap` or `Secret`.
+    /// `ConfigMap`, `Secret` or `PersistentVolumeClaim`.
     pub kind: String,
     /// Its name.
     pub name: String,
 }
 
 impl DocumentReference {
+    /// The kind of claims. A Pod also runs without the resource of its claim.
+    pub const CLAIM: &str = "PersistentVolumeClaim";
+
     fn new(kind: &str, name: &str) -> Self {
         let (kind, name) = (kind.to_owned(), name.to_owned());
         Self { kind, name }
     }
 }
 
-/// The contents of ConfigMaps and Secrets.
+/// The contents of ConfigMaps, Secrets and claims.
 pub type ReferencedDocuments = BTreeMap<DocumentReference, Value>;
 
 /// The job that runs a resource.
@@ -82,7 +86,7 @@ impl PodJob {
         reader.found.into_warnings()
     }
 
-    /// Returns the ConfigMaps and Secrets that a resource refers to.
+    /// Returns the ConfigMaps, Secrets and claims that a resource refers to.
     pub fn references(resource: &Value) -> Vec<DocumentReference> {
         let pod = &PodTemplate::of(resource).object["spec"];
         let mut names = Vec::new();
@@ -100,7 +104,10 @@ impl PodJob {
         let named = names
             .into_iter()
             .flat_map(|pair| ["ConfigMap", "Secret"].into_iter().zip(pair));
+        let claims = items(&pod["volumes"]).iter();
+        let claims = claims.map(|volume| (DocumentReference::CLAIM, &volume["persistentVolumeClaim"]["claimName"]));
         let unique: BTreeSet<_> = named
+            .chain(claims)
             .filter_map(|(kind, name)| Some(DocumentReference::new(kind, name.as_str()?)))
             .collect();
         unique.into_iter().collect()
@@ -223,6 +230,9 @@ impl PodReader<'_> {
         let tasks = self.tasks(restart);
         let mut meta = json!({META_RESTART: restart, META_ORDERED_INIT: "true", environment::DOLLAR_KEY: "$"});
         self.add_backup_options(&mut meta);
+        if let Some(entry) = mirrors_entry(&self.mirrors) {
+            meta[META_MIRRORS] = entry.into();
+        }
         let [own, of_resource] =
             [self.metadata, &self.resource["metadata"]].map(|metadata| &metadata["annotations"][FENCE_ANNOTATION]);
         if own == "true" {

@@ -7,8 +7,8 @@ use std::time::Duration;
 use revoada_core::fencing::FenceTiming;
 use revoada_core::timestamp::milliseconds;
 use revoada_scheduler::{
-    AllocationState, NodeFingerprint, VolumeCommand, VolumeReport, WorkCommand, WorkId, WorkNode, WorkNodeStatus,
-    WorkState,
+    AllocationState, MirrorCommand, MirrorReport, NodeFingerprint, VolumeCommand, VolumeReport, WorkCommand, WorkId,
+    WorkNode, WorkNodeStatus, WorkState,
 };
 use serde::{Deserialize, Serialize};
 
@@ -23,6 +23,9 @@ pub struct Heartbeat {
     /// Only for a leader that [takes them](HeartbeatAnswer::takes_volumes).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub volumes: Option<Arc<VolumeReport>>,
+    /// The copies of mirrored volumes, for such a leader too.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mirrors: Option<Arc<MirrorReport>>,
 }
 
 /// The answer to a heartbeat, after its contents were committed.
@@ -44,6 +47,9 @@ pub struct HeartbeatAnswer {
     /// The cluster keeps records of volumes.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub takes_volumes: bool,
+    /// The number of mirrored volumes that lack copies in sync; none if there is none, and for an untrusted node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub degraded_mirrors: Option<u32>,
 }
 
 /// The node that has sent a heartbeat, as the cluster knows it.
@@ -106,6 +112,7 @@ pub async fn answer_heartbeat<L: HeartbeatLeader>(
         fingerprint,
         states,
         volumes,
+        mirrors,
     } = heartbeat;
     let (node, offer) = (sender.node, leader.offer());
     let known = leader.state().get::<WorkNode>(&node).cloned();
@@ -124,6 +131,7 @@ pub async fn answer_heartbeat<L: HeartbeatLeader>(
         leased: Vec::new(),
         hold_ms: offer.timing.hold_ms(),
         takes_volumes: leader.state().records_volumes(),
+        degraded_mirrors: None,
     };
     if !is_registered && let Some(fingerprint) = fingerprint.or_else(|| Some(known?.fingerprint.clone())) {
         let command = WorkCommand::RegisterNode {
@@ -133,6 +141,11 @@ pub async fn answer_heartbeat<L: HeartbeatLeader>(
             fingerprint,
         };
         answer.is_unstored |= !leader.store(command).await?;
+    }
+    // Before the rest, because the writes of a service may wait for a proposal in it.
+    if let Some(report) = mirrors.filter(|_| answer.takes_volumes && !answer.needs_fingerprint && sender.trusted) {
+        let command = VolumeCommand::Mirror(MirrorCommand::Report { node, report });
+        answer.is_unstored |= !leader.store(WorkCommand::Volume(command)).await?;
     }
     if let Some(report) = volumes.filter(|_| answer.takes_volumes && !answer.needs_fingerprint) {
         let report = Arc::unwrap_or_clone(report);
@@ -149,6 +162,7 @@ pub async fn answer_heartbeat<L: HeartbeatLeader>(
         leader.confirm_term().await?;
         answer.leased = leasable(&leader.state(), node);
     }
+    answer.degraded_mirrors = Some(leader.state().degraded_mirrors()).filter(|count| *count > 0 && sender.trusted);
     Ok(answer)
 }
 

@@ -7,7 +7,8 @@ use std::time::Duration;
 use revoada_attest::NodeId;
 use revoada_attest::planted::{Bug, is_planted};
 use revoada_scheduler::{
-    Allocation, AllocationState, ClientStatus, DesiredStatus, NodeFingerprint, TaskPhase, VolumeReport, WorkId,
+    Allocation, AllocationState, ClientStatus, DesiredStatus, MirrorReport, NodeFingerprint, TaskPhase, VolumeReport,
+    WorkId,
 };
 
 use crate::heartbeat::{Heartbeat, HeartbeatAnswer};
@@ -37,6 +38,7 @@ struct AcknowledgedReports {
     fingerprint: Option<NodeFingerprint>,
     states: BTreeMap<WorkId, Arc<AllocationState>>,
     volumes: Option<Arc<VolumeReport>>,
+    mirrors: Option<Arc<MirrorReport>>,
 }
 
 impl HeartbeatReporter {
@@ -53,6 +55,18 @@ impl HeartbeatReporter {
         heartbeat.volumes = report.filter(|_| self.known.volumes.is_none());
         self.is_cut = is_cut;
         heartbeat
+    }
+
+    /// Adds the agent's copies of mirrored volumes to that heartbeat, unless the leader has them.
+    pub fn add_mirrors(&mut self, heartbeat: &mut Heartbeat, mirrors: Option<Arc<MirrorReport>>) {
+        let report = mirrors.filter(|_| self.takes_volumes);
+        self.known.mirrors.take_if(|known| Some(&*known) != report.as_ref());
+        heartbeat.mirrors = report.filter(|_| self.known.mirrors.is_none());
+    }
+
+    /// Returns the volumes that the leader has stored; an empty report before the first, and none if it takes none.
+    pub fn stored_volumes(&self) -> Option<Arc<VolumeReport>> {
+        (self.takes_volumes).then(|| self.known.volumes.clone().unwrap_or_default())
     }
 
     /// Takes the answer of `node` to the last heartbeat. Returns the longest pause before the next one; none if the leader
@@ -113,12 +127,16 @@ impl AcknowledgedReports {
     /// Takes note of what the leader has stored of a heartbeat.
     fn acknowledge(&mut self, heartbeat: Heartbeat, answer: &HeartbeatAnswer) {
         if answer.needs_fingerprint {
-            (self.fingerprint, self.volumes) = (None, None);
+            (self.fingerprint, self.volumes, self.mirrors) = (None, None, None);
         } else if !answer.is_unstored {
             self.states.extend(heartbeat.states);
             self.volumes = heartbeat
                 .volumes
                 .or(self.volumes.take())
+                .filter(|_| answer.takes_volumes);
+            self.mirrors = heartbeat
+                .mirrors
+                .or(self.mirrors.take())
                 .filter(|_| answer.takes_volumes);
             self.fingerprint = heartbeat.fingerprint.or(self.fingerprint.take());
         }

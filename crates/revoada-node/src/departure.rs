@@ -32,7 +32,11 @@ pub(crate) async fn decide<R: Runtime>(
 ) -> RoleRequestAnswer {
     let request = departure.role_request();
     if departure == Departure::ForcedRemove {
-        return grant(driver, node, request, user).await;
+        // It waits for nothing, also not for an answer. A subsystem may still refuse it.
+        return match blockers::<R>(subsystems, node, departure).await {
+            Err(refusal) if refusal.kind == ErrorKind::Conflict => refusal.into(),
+            _ => grant(driver, node, request, user).await,
+        };
     }
     // A request that will be refused is refused before a subsystem changes anything. A drained node may have Pods left.
     match judge(driver, node, request).await {

@@ -24,6 +24,7 @@ mod job_changes;
 mod jobs;
 mod limits;
 mod listing;
+mod mirrors;
 mod namespaces;
 mod network;
 mod nodes;

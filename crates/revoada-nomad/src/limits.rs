@@ -71,3 +71,5 @@ pub(crate) const USAGE_BYTES_MAX: usize = 4 << 20;
 pub(crate) const JOB_EVENTS_MAX: usize = 500;
 /// The most addresses in the report of a group.
 pub(crate) const GROUP_ADDRESSES_MAX: usize = 16;
+/// The longest wait of a submission for a node to pull the image of a service with a mirrored volume.
+pub(crate) const IMAGE_VOLUMES_WAIT_MAX: Duration = Duration::from_secs(15);

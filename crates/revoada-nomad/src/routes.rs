@@ -32,8 +32,8 @@ use crate::read::{ReadRoute, ReadSubject, ReadView};
 use crate::refusal::NomadRefusal;
 use crate::transfer_runner::TransferRunner;
 use crate::{
-    JobsCluster, acl, agent, allocations, client, deployments, event_stream, job_changes, jobs, namespaces, nodes,
-    reports, search, submission, transfers, variables, volumes,
+    JobsCluster, acl, agent, allocations, client, deployments, event_stream, job_changes, jobs, mirrors, namespaces,
+    nodes, reports, search, submission, transfers, variables, volumes,
 };
 
 /// The segments that may follow the id of a job.
@@ -321,6 +321,11 @@ fn put_handler<'a>(call: &'a mut NomadCall, path: &[&'a str], body: Body) -> Opt
         ["revoada", "volume", name, "import"] => Box::pin(transfers::import(call, name)),
         ["revoada", "volume", name, "move"] => Box::pin(transfers::relocate(call, name)),
         ["revoada", "volume", name, "cancel"] => Box::pin(transfers::cancel(call, name)),
+        ["revoada", "volume", name, "grow"] => Box::pin(mirrors::grow(call, name)),
+        ["revoada", "volume", name, "place"] => Box::pin(mirrors::place(call, name)),
+        ["revoada", "volume", name, "stay"] => Box::pin(mirrors::cancel_move(call, name)),
+        ["revoada", "volume", name, "accept-loss"] => Box::pin(mirrors::accept_loss(call, name)),
+        ["revoada", "node", node, "accept-loss"] => Box::pin(mirrors::accept_removal(call, node)),
         ["revoada", "transfer", id, "archive"] => Box::pin(transfers::upload(call, body, id)),
         ["revoada", "network", "range"] => Box::pin(crate::network::set_range(call)),
         ["allocation", id, "stop"] => Box::pin(allocations::stop(call, id)),

@@ -20,7 +20,7 @@ use crate::json::{RequestFields, map_of, merged, null_if_empty, time_of};
 use crate::limits::JOB_BODY_BYTES_MAX;
 use crate::permission::{JOBS, NomadPermission};
 use crate::refusal::NomadRefusal;
-use crate::{nodes, render};
+use crate::{mirrors, nodes, render};
 
 const IMAGE_VOLUMES_BIND: &str = "from now on, a service whose image declares a volume stays on the node that has it; \
     `revoada volume list` shows them, and `x-revoada: { image_volumes: discard }` lets a service move without that data";
@@ -169,6 +169,7 @@ pub(crate) async fn register(call: &mut NomadCall, body: Body, path_id: Option<&
         false => (!may(AccessVerb::Create) || !may(AccessVerb::Update)).then_some(present_index),
     };
     let job = call.cluster().with_image_digests(job).await?;
+    warnings.extend(mirrors::check_job(call, &call.committed(), &job).await?);
     let registration = JobRegistration {
         job,
         source: source_of(&mut fields, &mut warnings)?,
@@ -203,6 +204,7 @@ pub(crate) async fn plan(call: &mut NomadCall, body: Body, path_id: &str) -> Nom
     require_pool(&state, &job)?;
     warnings.extend(route_warnings(&state, &job));
     let job = call.cluster().with_image_digests(job).await?;
+    warnings.extend(mirrors::check_job(call, &state, &job).await?);
     let (with_diff, now_ns, index) = (submitted.fields.flag("Diff")?, call.cluster().now_ns(), state.index());
     let plan = move || plan_of(&state, job, with_diff, now_ns);
     let plan = call.server.offload(Box::new(plan)).await?;

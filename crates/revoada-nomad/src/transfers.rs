@@ -29,7 +29,7 @@ fn permission_for(is_import: bool, volume: &NamespacedName) -> NomadPermission {
 }
 
 /// Returns the node with this name or id.
-fn node_named<'a>(state: &'a WorkState, name: &str) -> Result<&'a Arc<WorkNode>, NomadRefusal> {
+pub(crate) fn node_named<'a>(state: &'a WorkState, name: &str) -> Result<&'a Arc<WorkNode>, NomadRefusal> {
     let mut nodes = state.all::<WorkNode>().filter(|node| !node.purged);
     let found = nodes.find(|node| node.name == name || node.id.short() == name || name.parse() == Ok(node.id));
     found.ok_or_else(|| NomadRefusal::not_found(format_args!("there is no node {name:?}")))

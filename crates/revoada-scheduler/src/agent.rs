@@ -23,6 +23,9 @@ pub struct NodeAssignment {
     /// The records of its volumes.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<Arc<VolumeRecord>>,
+    /// Its copies of mirrored volumes.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub mirrors: Vec<Arc<crate::CopyOrder>>,
 }
 
 /// The beginning of the task event that names the files of a job which were not written into a volume.

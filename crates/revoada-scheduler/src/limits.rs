@@ -90,3 +90,14 @@ pub const GROUP_NETWORKS_MAX: usize = 64;
 pub const NETWORK_ALIASES_MAX: usize = 256;
 /// The most ports of a Service.
 pub const SERVICE_PORTS_MAX: usize = 256;
+
+/// The smallest mirrored volume.
+pub const MIRROR_BYTES_MIN: u64 = 32 << 20;
+/// The largest one. Older kernels and 32-bit machines mount no larger ext4.
+pub const MIRROR_BYTES_MAX: u64 = 8 << 40;
+/// The most copies that a mirrored volume may ask for.
+pub const MIRROR_COPIES_MAX: u32 = 5;
+/// The most mirrored volumes of a cluster.
+pub const MIRRORS_MAX: usize = 256;
+/// The time for which a copy may be absent before another node gets one in its place.
+pub const MIRROR_COPY_ABSENCE_MAX: Duration = Duration::from_secs(600);

@@ -25,6 +25,10 @@ pub const CONDITION_SEPARATOR: &str = " && ";
 impl JobSpec {
     /// Names a part of the job that nodes of version 0.7.0 would misread, if it has one.
     pub(crate) fn part_unknown_before_0_8(&self) -> Option<&'static str> {
+        let mut groups = self.task_groups.iter();
+        if groups.any(|group| group.meta.contains_key(crate::META_MIRRORS)) {
+            return Some("a mirrored volume");
+        }
         let networks = self.task_groups.iter().flat_map(|group| &group.networks);
         let mut ports = networks.flat_map(|network| network.reserved_ports.iter().chain(&network.dynamic_ports));
         if ports.any(|port| port.protocol.is_some() || port.host_ip.is_some()) {

@@ -166,10 +166,14 @@ impl JobSpec {
         matches!(kind, JobType::System | JobType::Sysbatch)
     }
 
-    /// Returns true if a group must never run twice: it, one of its tasks or the job has `meta { exclusive = "true" }`.
+    /// Returns true if a group must never run twice: it, one of its tasks or the job has `meta { exclusive = "true" }`,
+    /// or it asks for a mirrored volume.
     pub fn is_exclusive(&self, group: &TaskGroup) -> bool {
         let asks = |meta: &StringMap| meta.get("exclusive").is_some_and(|value| value == "true");
-        asks(&self.meta) || asks(&group.meta) || group.tasks.iter().any(|task| asks(&task.meta))
+        asks(&self.meta)
+            || asks(&group.meta)
+            || group.tasks.iter().any(|task| asks(&task.meta))
+            || group.meta.contains_key(crate::META_MIRRORS)
     }
 }
 

@@ -30,6 +30,7 @@ pub enum WorkTable {
     Jobs = b'j',
     PodServices = b'k',
     Leases = b'l',
+    Mirrors = b'm',
     Nodes = b'n',
     Volumes = b'o',
     Routes = b'r',
@@ -147,6 +148,7 @@ pub struct WorkState {
     pod_services: RecordTable<PodService>,
     volumes: RecordTable<VolumeRecord>,
     transfers: RecordTable<VolumeTransfer>,
+    mirrors: RecordTable<crate::MirroredVolume>,
     volumes_by_node: OrdMap<WorkId, OrdSet<VolumeKey>>,
     allocations_by_job: IdsBy<NamespacedName>,
     allocations_by_node: IdsBy<WorkId>,
@@ -235,6 +237,7 @@ records! {
     DataClaim: Claims claims, DataClaimKey = |claim| claim.key.clone();
     VolumeRecord: Volumes volumes, VolumeKey = |volume| volume.key.clone(), volumes_by_node by key.node;
     VolumeTransfer: Transfers transfers, WorkId = |transfer| transfer.id;
+    crate::MirroredVolume: Mirrors mirrors, crate::VolumeId = |mirror| mirror.record.id;
     JobVariable: Variables variables, NamespacedName = |variable| variable.key.clone();
     JobNamespace: Namespaces namespaces, String = |namespace| namespace.name.clone();
 }

@@ -73,6 +73,11 @@ pub struct VolumeRecord {
 }
 
 impl VolumeRecord {
+    /// Returns true if its files are in a [`MirroredVolume`](crate::MirroredVolume), whose writer its node has.
+    pub fn is_mirrored(&self) -> bool {
+        self.engine_name.starts_with(crate::MIRROR_ENGINE_PREFIX)
+    }
+
     /// Returns true if a job's name for a volume means this one. A volume that was found in an engine has only the
     /// engine's form of its name, until a task mounts it.
     pub fn has_name(&self, name: &str) -> bool {
@@ -271,6 +276,8 @@ pub enum VolumeCommand {
     },
     /// Points the records of a snapshot that was just restored at the volumes that were restored with it.
     Restored(Vec<crate::RestoredVolume>),
+    /// Changes a mirrored volume.
+    Mirror(crate::MirrorCommand),
 }
 
 /// An administrator's choice of the data of a volume.
@@ -331,6 +338,9 @@ pub struct VolumeSummary {
     pub recorded: String,
     /// Time of its last backup, in RFC 3339.
     pub last_backup: Option<String>,
+    /// Its copies, if it is mirrored. Its node is then that of the writer.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mirror: Option<crate::MirrorSummary>,
 }
 
 /// The most important fact about a volume.
@@ -350,6 +360,10 @@ pub enum VolumeCondition {
     NodeDown,
     /// Its node was removed from the cluster.
     NodeRemoved,
+    /// It is mirrored, and has fewer copies in sync than it should.
+    Degraded,
+    /// It is mirrored, and has too few copies in sync to be used.
+    Unavailable,
 }
 
 impl VolumeCondition {
@@ -363,6 +377,8 @@ impl VolumeCondition {
             Self::Missing => "missing",
             Self::NodeDown => "node down",
             Self::NodeRemoved => "node removed",
+            Self::Degraded => "degraded",
+            Self::Unavailable => "unavailable",
         }
     }
 }
@@ -372,6 +388,12 @@ impl VolumeSummary {
     pub fn condition(&self) -> VolumeCondition {
         match (self.status, self.node_status) {
             (VolumeStatus::Deleting, _) => VolumeCondition::Deleting,
+            _ if let Some(mirror) = self.mirror.as_ref().filter(|mirror| mirror.is_degraded()) => {
+                match mirror.usable_copies().count() < mirror.min_copies as usize {
+                    true => VolumeCondition::Unavailable,
+                    false => VolumeCondition::Degraded,
+                }
+            }
             (_, None) => VolumeCondition::NodeRemoved,
             (_, Some(crate::WorkNodeStatus::Down)) => VolumeCondition::NodeDown,
             _ if self.missing => VolumeCondition::Missing,

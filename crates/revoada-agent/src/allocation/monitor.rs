@@ -38,6 +38,8 @@ use crate::{process_table, signals};
 const HEARTBEAT_INTERVAL_MS: u64 = 2_000;
 /// Time after a supervisor should have killed its task at which the agent does that itself.
 const OVERDUE_MS: u64 = 1_000;
+/// Time after the end of its stop at which a task that survives SIGKILL counts as waiting for a stalled mirrored volume.
+const STALLED_MS: u64 = 15_000;
 /// The first and the longest pause before the agent tries again to reach a supervisor, or to kill what one has left.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_secs(2));
 /// The pauses before the agent replaces a guard. They stay short: another task's guard must learn of this run in time.
@@ -293,7 +295,13 @@ impl TaskRunner {
                 self.wake_supervisor(is_overdue).await;
             } else if is_overdue && let Some(run) = monitor.run.clone() {
                 // The supervisor may be frozen.
-                task::blocking(move || (run.kill(), run.supervisor.signal(Signal::CONT))).await;
+                let fence_ms = stop_due_ms.map(|due_ms| due_ms.saturating_add(STALLED_MS));
+                let mut limits = fence_ms.into_iter().chain(sent.lease.map(|lease| lease.kill_at_ms));
+                let end = match limits.any(|time| boot_time_ms() >= time) {
+                    true => TaskRun::fence,
+                    false => TaskRun::kill,
+                };
+                task::blocking(move || (end(&run), run.supervisor.signal(Signal::CONT))).await;
             }
             let next_ms = overdue_ms
                 .filter(|time| *time > boot_time_ms())
@@ -334,7 +342,7 @@ impl TaskRunner {
         let wake = move || {
             if let Some(run) = TaskRun::read(&folder).filter(|run| run.boot == process_table::boot_id()) {
                 if is_overdue && run.exit.is_none() {
-                    run.kill();
+                    run.fence();
                 }
                 run.supervisor.signal(Signal::CONT);
             }

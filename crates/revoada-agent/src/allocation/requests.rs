@@ -103,6 +103,16 @@ impl AllocationRunner {
         result
     }
 
+    /// Restarts the tasks that run, which counts as no failure of theirs.
+    pub fn restart_because(&self, reason: &str) {
+        self.change(&mut |board| {
+            let names = board.live.keys().filter(|_| !board.is_ending());
+            for name in Vec::from_iter(names.cloned()) {
+                board.ask_restart(&name, reason, false);
+            }
+        });
+    }
+
     /// Returns true if it has ended, and no replacement may want its data.
     pub fn is_garbage(&self) -> bool {
         let awaits_heir = |board: &AllocationBoard| {

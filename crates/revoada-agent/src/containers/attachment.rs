@@ -65,5 +65,6 @@ pub(super) fn control(engine: &EngineClient, task: &TaskContext, id: String) -> 
         check_memory: Some(script(engine, task, CHECK_MEMORY, &id, OUT_OF_MEMORY_FILE)),
         attach_again: may_outlive_engine.then(|| script(engine, task, ATTACH_AGAIN, &id, "")),
         id,
+        copies: Vec::new(),
     }
 }

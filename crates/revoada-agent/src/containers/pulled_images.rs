@@ -112,7 +112,7 @@ async fn disk_use_percent(engine: &EngineClient) -> u64 {
 pub(super) struct ImageUses(Mutex<BTreeMap<String, Instant>>);
 
 impl ImageUses {
-    fn touch(&self, id: &str) {
+    pub fn touch(&self, id: &str) {
         self.0.lock().insert(bare(id).to_owned(), Instant::now());
     }
 

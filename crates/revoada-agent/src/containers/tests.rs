@@ -85,6 +85,7 @@ impl TestMachine {
             engine,
             registry: None,
             watchdog: None,
+            mirror_key: None,
             peers,
             switch: None,
         };

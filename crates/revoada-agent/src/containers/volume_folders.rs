@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use revoada_scheduler::KEPT_FILES_EVENT;
 use rustix::fs::FileType;
@@ -13,17 +13,19 @@ use rustix::fs::FileType;
 use super::arguments::EngineFlags;
 use super::engine::EngineClient;
 use super::{blocking, invalid, mounts, recoverable, subpaths};
-use crate::driver::{TaskProgress, TaskSetupError, WantedVolume};
+use crate::driver::{MirroredPlace, TaskProgress, TaskSetupError, WantedVolume};
 use crate::task::TaskContext;
 
 /// The most kept files that an event names.
 const NAMED_FILES_MAX: usize = 20;
 
-/// Fills the volumes of a task, and adds the flags for folders in them. `volumes` has the engine's names.
+/// Fills the volumes of a task, and adds the flags for folders in them. `volumes` has the engine's names, and
+/// `mirrored` the places of those that are not in its store.
 pub(super) async fn prepare(
     engine: &EngineClient,
     task: &TaskContext,
     volumes: &BTreeMap<WantedVolume, String>,
+    mirrored: &BTreeMap<String, MirroredPlace>,
     flags: &mut EngineFlags,
     progress: TaskProgress<'_>,
 ) -> Result<(), TaskSetupError> {
@@ -31,7 +33,11 @@ pub(super) async fn prepare(
         let name = mount.name.clone();
         let engine_name = volumes.get(&WantedVolume::Named(name.clone()));
         let engine_name = engine_name.ok_or_else(|| invalid(format!("no hook has provided the volume {name:?}")))?;
-        let (root, task) = (root_of(engine, engine_name).await?, task.clone());
+        let root = match mirrored.get(engine_name) {
+            Some(place) => place.files.clone(),
+            None => root_of(engine, engine_name).await?,
+        };
+        let task = task.clone();
         let (kept, more) = blocking(move || {
             let subpath = &mount.content.subpath;
             let failed = |error: io::Error| {
@@ -74,6 +80,33 @@ pub(super) async fn prepare(
                 .collect();
             names.extend((kept.len() > NAMED_FILES_MAX).then(|| format!("and {} more", kept.len() - NAMED_FILES_MAX)));
             progress(format!("{KEPT_FILES_EVENT} {name}: {}", names.join(", ")));
+        }
+    }
+    Ok(())
+}
+
+/// Returns true if the engine's volume with this name binds the folder `files`.
+pub(crate) async fn is_bound(engine: &EngineClient, name: &str, files: &Path) -> bool {
+    let question = ["volume", "inspect", "--format={{.Options.device}}", name];
+    engine
+        .ask(&question)
+        .await
+        .is_ok_and(|device| Path::new(&device) == files)
+}
+
+/// Checks that a container which was just created has its mirrored volumes. The engine creates an empty volume in the place of
+/// one that was deleted a moment before, and deletes none that a container names.
+pub(super) async fn confirm_mirrored(
+    engine: &EngineClient,
+    mirrored: &BTreeMap<String, MirroredPlace>,
+    container: &str,
+) -> Result<(), TaskSetupError> {
+    for (name, place) in mirrored {
+        if !is_bound(engine, name, &place.files).await {
+            drop(engine.remove(&[container]).await);
+            return Err(recoverable(
+                "A mirrored volume was unmounted while the container was created".to_owned(),
+            ));
         }
     }
     Ok(())

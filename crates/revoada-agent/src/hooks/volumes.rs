@@ -21,7 +21,8 @@ use async_trait::async_trait;
 use revoada_core::text::shell_word;
 use revoada_net::durable_file::{self, FileReaders};
 use revoada_scheduler::{
-    ImageFolder, MountedVolume, VolumeRecord, VolumeSource, VolumeStatus, engine_volume_name, engine_volume_prefix,
+    ImageFolder, META_MIRRORS, MountedVolume, VolumeRecord, VolumeSource, VolumeStatus, engine_volume_name,
+    engine_volume_prefix, uncovered_image_volumes,
 };
 
 pub(crate) use self::existing::ExistingVolumes;
@@ -29,7 +30,7 @@ pub(crate) use self::store::NodeVolumes;
 use super::{AllocationHook, HookError, HookedAllocation};
 use crate::containers::engine::{CHANGE_TIME, EngineCallError, EngineClient};
 use crate::containers::{blocking, identity, run_apart, unwritable};
-use crate::driver::{TaskProgress, TaskSetupError, VolumeProvider, WantedVolume};
+use crate::driver::{MirroredPlace, TaskProgress, TaskSetupError, VolumeProvider, WantedVolume};
 use crate::settings::AgentSettings;
 use crate::task::TaskContext;
 
@@ -70,6 +71,15 @@ impl VolumeProvider for VolumeHook {
     ) -> Result<String, TaskSetupError> {
         let of = &task.of.allocation;
         let (source, name) = match volume {
+            WantedVolume::Named(name) if self.0.mirrors.is_mirrored(task, name) => {
+                return self.0.mirrors.provide(task, name, progress).await;
+            }
+            WantedVolume::OfImage(folder) if task.of.group.meta.contains_key(META_MIRRORS) => {
+                return Err(TaskSetupError {
+                    message: uncovered_image_volumes(&of.group, std::slice::from_ref(folder)),
+                    is_recoverable: false,
+                });
+            }
             WantedVolume::Named(name) => (VolumeSource::Named(name.clone()), name.clone()),
             WantedVolume::OfImage(folder) => {
                 let image = ImageFolder {
@@ -107,12 +117,18 @@ impl VolumeProvider for VolumeHook {
             drop(tokio::time::timeout(WAIT_INTERVAL, assignment.changed()).await);
         };
         self.0.create(&engine_name, &[]).await?;
-        self.0.note_mount(MountedVolume {
+        let mounted = MountedVolume {
             allocation: of.id,
             source,
             engine_name: engine_name.clone(),
-        });
+        };
+        self.0.note_mount(mounted.clone());
+        self.0.until_recorded(&mounted).await;
         Ok(engine_name)
+    }
+
+    fn mirrored(&self, engine_name: &str) -> Option<MirroredPlace> {
+        self.0.mirrors.place_of(engine_name)
     }
 }
 

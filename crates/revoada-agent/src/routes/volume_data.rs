@@ -14,7 +14,7 @@ use hyper::Method;
 use revoada_core::error::ErrorChain;
 use revoada_net::backoff::Backoff;
 use revoada_net::http_body::read_within;
-use revoada_scheduler::{ENGINE_VOLUME_PREFIX, FilledVolume};
+use revoada_scheduler::{ENGINE_VOLUME_PREFIX, FilledVolume, StandbyGroup, copy_of_engine_name};
 use revoada_volumes::{ArchiveFailure, ArchiveSummary};
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
@@ -98,6 +98,22 @@ pub(super) async fn back_up(agent: NodeAgent, body: Body) -> ClientAnswer {
     Ok(typed_answer("application/x-ndjson", Body::from_stream(lines)))
 }
 
+/// Pulls the images of a group, and answers with the folders that they declare as volumes and that no mount covers. The pull
+/// goes on if the answer is dropped, because the group will need its images.
+pub(super) async fn of_images(agent: NodeAgent, body: Body) -> ClientAnswer {
+    let standby: StandbyGroup = read_order(body).await?;
+    let pull = tokio::spawn(async move {
+        let pull = crate::standby::pull(agent.shared(), &standby);
+        agent.shared().detached.run_until_cancelled(Box::pin(pull)).await
+    });
+    let pulled = pull.await.map_err(failed)?;
+    let images = pulled
+        .ok_or_else(|| ClientRefusal::failed("the node is stopping"))?
+        .map_err(failed)?;
+    let folders: Vec<String> = images.into_iter().flat_map(|image| image.kept_folders).collect();
+    Ok(typed_answer(JSON, serde_json::to_vec(&folders).map_err(failed)?.into()))
+}
+
 /// A running `revoada task volume`. Dropping it kills it.
 struct VolumeProgram {
     _process: SessionLeader,
@@ -143,6 +159,10 @@ impl VolumeProgram {
 
 impl EngineVolume<'_> {
     async fn folder(&self) -> Result<String, ClientRefusal> {
+        if copy_of_engine_name(self.name).is_some() {
+            let files = self.agent.volumes.mirrors.files_of(self.name).map_err(failed)?;
+            return Ok(files.to_string_lossy().into_owned());
+        }
         let question = ["volume", "inspect", "--format={{.Mountpoint}}", self.name];
         self.engine.ask(&question).await.map_err(failed)
     }

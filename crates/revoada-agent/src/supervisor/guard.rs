@@ -134,7 +134,7 @@ pub(crate) fn guard_main(device: &Path) -> io::Result<()> {
             announced.for_each(|run| runs.accept(run));
             lines.is_ok()
         });
-        if runs.check(boot_time_ms(), &TaskRun::kill) {
+        if runs.check(boot_time_ms(), &TaskRun::fence) {
             drop(watchdog.feed());
         }
         new = revoada_net::listener::accept_waiting(&listener).map(LineConnection::new);

@@ -27,7 +27,12 @@ pub(crate) fn clean_up(run: &TaskRun) -> bool {
     if run.boot != process_table::boot_id() {
         return true;
     }
-    let is_dead = holds_within(KILL_TIME_MAX, &mut || !run.kill());
+    let has_mirrors = run
+        .container
+        .as_ref()
+        .is_some_and(|container| !container.copies.is_empty());
+    let is_dead = holds_within(KILL_TIME_MAX, &mut || !run.kill())
+        || (has_mirrors && holds_within(KILL_TIME_MAX, &mut || !run.fence()));
     if let Some(Ok(mut engine)) = run
         .container
         .as_ref()

@@ -335,7 +335,11 @@ impl TaskSupervisor {
     /// Kills the processes of the task. Returns true if there were any.
     fn kill(&mut self) -> bool {
         if self.run.container.is_some() {
-            let found = self.run.kill();
+            let is_fenced = self
+                .schedule
+                .lease
+                .is_some_and(|lease| boot_time_ms() >= lease.kill_at_ms);
+            let found = if is_fenced { self.run.fence() } else { self.run.kill() };
             self.had_container |= found;
             return found;
         }

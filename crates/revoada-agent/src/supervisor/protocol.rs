@@ -191,6 +191,21 @@ impl TaskRun {
                 None => Some(row.stamp) == self.leader || row.has_environment(&self.markers),
             })
     }
+
+    /// As [`Self::kill`], for a task that has to be dead now. A process that waits for a stalled mirrored volume survives
+    /// SIGKILL, so the mounts of those are aborted. The signal is sent first, so that no process acts on the errors.
+    pub fn fence(&self) -> bool {
+        let has_processes = self.kill();
+        for copy in self
+            .container
+            .iter()
+            .flat_map(|container| &container.copies)
+            .filter(|_| has_processes)
+        {
+            revoada_mirror_engine::abort(copy);
+        }
+        has_processes
+    }
 }
 
 /// A connection of a process without a runtime.

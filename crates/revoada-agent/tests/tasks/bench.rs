@@ -106,6 +106,7 @@ impl AgentBench {
             engine: Some(place.path().join("no-engine")),
             registry: None,
             watchdog: None,
+            mirror_key: None,
             peers: Arc::new(|_| Box::pin(async { Err(std::io::ErrorKind::NotConnected.into()) })),
             switch: None,
         };

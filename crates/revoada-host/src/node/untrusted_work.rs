@@ -55,6 +55,7 @@ impl UntrustedWork<'_> {
             upstreams: self.upstreams(),
             hooks: Vec::new(),
             switch: Some(network.switch()),
+            mirror_key: None,
         };
         subsystems.add(NodeJobs::start_agent(place, None).await?);
         #[cfg(feature = "content")]

@@ -32,7 +32,7 @@ use revoada_net::backoff::Backoff;
 use revoada_net::task;
 use revoada_nomad::{JobsUnavailable, NomadApi, WorkFailure};
 use revoada_rpc::NodeRpc;
-use revoada_scheduler::{NetworkView, VolumeCommand, WorkCommand, WorkOutcome, WorkState};
+use revoada_scheduler::{MirrorCommand, NetworkView, VolumeCommand, WorkCommand, WorkOutcome, WorkState};
 use revoada_store::access::AccessControl;
 use revoada_store::audit::AuditTrail;
 use revoada_store::{Keyspace, KeyspaceError, StoreError};
@@ -194,9 +194,18 @@ impl TermLoop {
         let loading = storage.clone();
         let loaded = task::blocking(move || loading.take_over(&view, seed, now_ns, after_restore)).await?;
         let LoadedWork {
-            state: working,
-            changes,
+            state: mut working,
+            mut changes,
         } = loaded;
+        // A recovery without a quorum may have brought back old records of mirrored volumes.
+        let cluster_epoch = settings.consensus.read_versioned(|version, _| version.epoch);
+        let begin = VolumeCommand::Mirror(MirrorCommand::BeginTerm { cluster_epoch });
+        drop(working.execute(WorkCommand::Volume(begin), now_ns));
+        if working.has_changes() {
+            let newer = working.take_changes();
+            changes.retain(|old| newer.iter().all(|new| new.key != old.key));
+            changes.extend(newer);
+        }
         if !changes.is_empty() && !storage.commit(changes).await? {
             return Err(StoreError::unavailable("another leader has taken over the jobs"));
         }

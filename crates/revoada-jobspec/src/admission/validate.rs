@@ -307,6 +307,9 @@ fn check_group(group: &TaskGroup, fields: &Value, job: &JobSpec, found: &mut Job
         super::connectivity::check_connectivity(connectivity, found);
     }
     check_volumes(group, found);
+    for problem in revoada_scheduler::mirror_refusals(job, group) {
+        found.refuse(format_args!("{problem}"));
+    }
     check_ignored(group, fields, found);
     ineffective::check_group(group, fields, job, found);
     let ports = services::port_labels(group);

@@ -18,6 +18,7 @@ use super::fields::{ComposeField, ComposeSection};
 use super::files::{ComposeEntry, read_file, warn_of_project_path};
 use super::folders::{FolderVolume, RelativeFolders, volume_of_path};
 use super::limits::{DEPTH_MAX, SHIPPED_BYTES_MAX, SHIPPED_FILES_MAX};
+use super::mirrors::ProjectMirrors;
 use super::modes::{is_private, mode, readable_by_all};
 use super::secrets::{external_item, secret_template};
 use super::{ComposeInput, literal};
@@ -34,6 +35,8 @@ pub struct ProjectStorage<'a> {
     variables: &'a StringMap,
     /// The name of each declared volume.
     volumes: BTreeMap<&'a str, String>,
+    /// Those of them that are mirrored.
+    pub mirrors: ProjectMirrors,
     folders: RelativeFolders<'a>,
     configs: ComposeField<'a>,
     secrets: ComposeField<'a>,
@@ -51,14 +54,18 @@ impl<'a> ProjectStorage<'a> {
         binary_files: BinaryFiles,
         top: &ComposeSection<'a>,
     ) -> Self {
-        let volumes = top.get("volumes").entries().into_iter();
+        let (mut volumes, mut mirrors) = (BTreeMap::new(), ProjectMirrors::default());
+        for (key, field) in top.get("volumes").entries() {
+            let name = volume_name(project, key, &field.section());
+            mirrors.read(&name, &field.child("x-revoada"));
+            volumes.insert(key, name);
+        }
         Self {
             input,
             project,
             variables,
-            volumes: volumes
-                .map(|(key, field)| (key, volume_name(project, key, &field.section())))
-                .collect(),
+            volumes,
+            mirrors,
             folders: RelativeFolders::new(project, input.cluster),
             configs: top.get("configs"),
             secrets: top.get("secrets"),

@@ -6,8 +6,8 @@ use std::fmt;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use revoada_core::go_syntax::SECOND_NS;
-use revoada_scheduler::StringMap;
 use revoada_scheduler::limits::JOB_BYTES_MAX;
+use revoada_scheduler::{MirrorOptions, StringMap};
 use serde_json::Value;
 
 use super::environment::PodTextPart;
@@ -55,6 +55,8 @@ pub(super) struct PodReader<'a> {
     pub ports: BTreeMap<u64, Value>,
     /// A container mounts a claim or a path of the host.
     pub has_data: bool,
+    /// The mirrored volumes that containers mount.
+    pub mirrors: BTreeMap<String, MirrorOptions>,
     pub secrets: StringMap,
     pub found: JobFindings,
     referenced: &'a ReferencedDocuments,
@@ -97,6 +99,7 @@ impl<'a> PodReader<'a> {
             support,
             ports: BTreeMap::new(),
             has_data: false,
+            mirrors: BTreeMap::new(),
             secrets: StringMap::new(),
             found: JobFindings::default(),
             referenced,
@@ -202,6 +205,14 @@ impl<'a> PodReader<'a> {
             format_args!("the containers' variables and files have more than {COPIED_BYTES_MAX} bytes"),
         );
         has_room
+    }
+
+    /// Returns the PersistentVolumeClaim with this name; null if there is none.
+    pub(super) fn claim(&self, name: &str) -> &'a Value {
+        let claim = self
+            .referenced
+            .get(&DocumentReference::new(DocumentReference::CLAIM, name));
+        claim.unwrap_or(&Value::Null)
     }
 
     fn document(&mut self, source: PodDataSource<'_>, field: &str) -> Option<&'a Value> {

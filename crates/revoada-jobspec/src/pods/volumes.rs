@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use super::environment::PodTextPart;
+use super::mirrors::is_mirrored;
 use super::reader::{PodDataSource, PodReader, is_label};
 use crate::admission::{items, text};
 
@@ -63,11 +64,11 @@ impl<'a> PodReader<'a> {
         }
         for (at, claim) in items(&self.resource["spec"]["volumeClaimTemplates"]).iter().enumerate() {
             let path = format!("spec.volumeClaimTemplates[{at}].spec");
-            self.fields(
-                &claim["spec"],
-                &path,
-                "accessModes:list volumeMode:text ~resources ~storageClassName",
-            );
+            let known = match is_mirrored(claim) {
+                true => "accessModes:list volumeMode:text resources:map storageClassName:text",
+                false => "accessModes:list volumeMode:text ~resources ~storageClassName",
+            };
+            self.fields(&claim["spec"], &path, known);
             if items(&claim["spec"]["accessModes"])
                 .iter()
                 .any(|mode| mode != "ReadWriteOnce")
@@ -123,7 +124,8 @@ impl<'a> PodReader<'a> {
         let mut claims = items(&self.resource["spec"]["volumeClaimTemplates"])
             .iter()
             .take(VOLUMES_MAX);
-        let is_template = claims.any(|claim| claim["metadata"]["name"] == name);
+        let template = claims.find(|claim| claim["metadata"]["name"] == name);
+        let is_template = template.is_some();
         if !is_label(name) || (volume.is_null() && !is_template) {
             return Err("does not refer to a volume of the Pod");
         }
@@ -142,6 +144,7 @@ impl<'a> PodReader<'a> {
                 _ => return Err("has a volume whose claimName is not a DNS name"),
             };
             self.has_data = true;
+            self.add_mirror(&source, template.unwrap_or_else(|| self.claim(&source)));
             is_read_only |= claim["readOnly"] == true;
             if !is_read_only && !self.pod["securityContext"]["fsGroup"].is_null() {
                 self.warn(

@@ -44,7 +44,7 @@ fn variable_paths(job: &JobSpec, group: &TaskGroup) -> Vec<String> {
 }
 
 /// Returns a version without its source file, and without the fields that change later.
-fn version_for_agent(version: &JobVersion) -> Arc<JobVersion> {
+pub(super) fn version_for_agent(version: &JobVersion) -> Arc<JobVersion> {
     Arc::new(JobVersion {
         job: version.job.clone(),
         indexes: RecordIndexes {
@@ -129,6 +129,7 @@ impl WorkState {
                 .filter_map(as_peer)
                 .collect(),
             volumes: self.volumes_on_node(node).cloned().collect(),
+            mirrors: self.copy_orders(node),
             allocations,
         }
     }
@@ -175,6 +176,7 @@ impl WorkState {
             };
             jobs.extend(change.before.filter(is_purged).map(|before| &before.key));
         }
+        nodes.extend(self.reordered_since(older));
         let volumes = self.changes_since::<VolumeRecord>(older).into_iter();
         nodes.extend(volumes.filter_map(|change| Some(change.after.or(change.before)?.key.node)));
         for change in self.changes_since::<JobVariable>(older) {

@@ -73,7 +73,9 @@ impl WorkState {
 
     /// Marks the records that only a claim of a restored snapshot has named. Their volumes may have moved since.
     pub(super) fn mark_restored_claims(&mut self) {
-        let unconfirmed = self.all::<VolumeRecord>().filter(|volume| volume.engine.is_empty());
+        let unconfirmed = self
+            .all::<VolumeRecord>()
+            .filter(|volume| volume.engine.is_empty() && !volume.is_mirrored());
         for key in unconfirmed.map(|volume| volume.key.clone()).collect::<Vec<_>>() {
             if let Some(volume) = self.edit::<VolumeRecord>(&key) {
                 volume.is_from_snapshot = true;

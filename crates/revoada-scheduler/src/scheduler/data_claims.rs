@@ -10,11 +10,12 @@ use std::sync::Arc;
 use serde_json::{Map, Value};
 
 use super::evaluations::EvaluationCause;
-use super::volumes::as_arguments;
+use super::mirrors::MirrorPin;
+use super::volumes::{as_arguments, claim_holds};
 use crate::{
     Allocation, ClientStatus, DataClaim, DataClaimKey, JobSpec, META_GROUP_NAMES, META_ORDERED_INIT, NamespacedName,
-    TaskGroup, TaskPhase, VolumeRequest, WorkId, WorkNode, WorkNodeStatus, WorkOutcome, WorkState, is_volume_name,
-    limits,
+    TaskGroup, TaskPhase, VolumeRecord, VolumeRequest, VolumeStatus, WorkId, WorkNode, WorkNodeStatus, WorkOutcome,
+    WorkState, is_volume_name, limits,
 };
 use revoada_core::planted::{Bug, is_planted};
 use revoada_core::text::shell_word;
@@ -61,7 +62,7 @@ pub(super) fn data_patterns(group: &TaskGroup) -> BTreeSet<String> {
     volumes
 }
 
-fn items<'a>(config: &'a Map<String, Value>, option: &str) -> impl Iterator<Item = &'a Value> {
+pub(super) fn items<'a>(config: &'a Map<String, Value>, option: &str) -> impl Iterator<Item = &'a Value> {
     match config.get(option) {
         Some(Value::Array(items)) => items.iter(),
         Some(single) => std::slice::from_ref(single).iter(),
@@ -129,6 +130,8 @@ pub(super) struct DataPin {
     pub obstacle: Option<String>,
     /// The remedies that keep the data, each ending in `; `.
     pub advice: String,
+    /// The conditions of the instance's mirrored volumes.
+    pub mirrors: Option<MirrorPin>,
 }
 
 impl DataPin {
@@ -143,14 +146,21 @@ impl DataPin {
             is_shared,
             obstacle: None,
             advice: String::new(),
+            mirrors: None,
         }
     }
 
     pub fn only_node(&self) -> Option<WorkId> {
-        (!self.is_shared).then_some(self.claim.node)
+        let is_free = self.is_shared || self.mirrors.as_ref().is_some_and(|mirrors| mirrors.is_only_data);
+        (!is_free).then_some(self.claim.node)
     }
 
     pub fn allows(&self, node: &WorkNode) -> bool {
+        match &self.mirrors {
+            Some(mirrors) if !mirrors.nodes.contains(&node.id) => return false,
+            Some(mirrors) if mirrors.is_only_data => return true,
+            _ => {}
+        }
         let sees = |volume: &String| {
             let there = shared_volume(node, volume);
             there.is_some()
@@ -167,6 +177,11 @@ impl DataPin {
     pub fn sentence(&self) -> String {
         if let Some(obstacle) = &self.obstacle {
             return obstacle.clone();
+        }
+        if let Some(mirrors) = &self.mirrors
+            && (mirrors.is_only_data || (self.home.is_some() && !mirrors.nodes.contains(&self.claim.node)))
+        {
+            return mirrors.sentence.clone();
         }
         let DataClaim { node_name, volumes, .. } = &*self.claim;
         let engine = self
@@ -236,7 +251,7 @@ impl GroupData {
             let common = &volumes_of(group, 0) & &volumes_of(group, 1);
             common
                 .into_iter()
-                .filter(|volume| volume.starts_with(NAMED_VOLUME))
+                .filter(|volume| volume.starts_with(NAMED_VOLUME) && !state.is_mirrored_entry(&job.namespace, volume))
                 .collect()
         };
         let mut named = named_of(group);
@@ -368,7 +383,21 @@ impl WorkState {
         let (present, has_started) = (self.get::<DataClaim>(&key).cloned(), has_started(allocation));
         let is_here = present.as_ref().is_some_and(|claim| claim.node == allocation.node);
         if allocation.state.status.is_terminal() && !has_started {
-            if is_here && present.is_some_and(|claim| claim.provisional) {
+            let Some(claim) = present.filter(|claim| is_here && claim.provisional) else {
+                return;
+            };
+            // A node has a new volume recorded before its task starts, and may have died before it reported that start.
+            let is_created = |volume: &Arc<VolumeRecord>| {
+                volume.status == VolumeStatus::Active
+                    && volume.key.namespace == key.job.namespace
+                    && claim_holds(&claim, volume)
+            };
+            if allocation.state.status == ClientStatus::Lost && self.volumes_on_node(claim.node).any(is_created) {
+                self.put(DataClaim {
+                    provisional: false,
+                    ..(*claim).clone()
+                });
+            } else {
                 self.remove::<DataClaim>(&key);
             }
             return;
@@ -378,6 +407,7 @@ impl WorkState {
         let mut volumes = group
             .map(|group| volumes_of(group, allocation.index))
             .unwrap_or_default();
+        volumes.retain(|entry| !self.is_mirrored_entry(&allocation.job.namespace, entry));
         let Some(node) = self.get::<WorkNode>(&allocation.node) else {
             return;
         };

@@ -284,7 +284,9 @@ impl JobPass<'_> {
         }
         let (name, job) = (&pass.group.name, &order.version.job);
         let is_new = instance.main.is_none() && instance.previous.is_none();
-        let is_exclusive = job.group(name).is_some_and(|group| job.is_exclusive(group));
+        let is_exclusive = job
+            .group(name)
+            .is_some_and(|group| self.state.is_exclusive_instance(job, group, order.index));
         let (is_alone, departing) = (
             pass.is_alone || is_exclusive,
             self.departing.clone().filter(|_| is_exclusive && is_new),
@@ -363,7 +365,9 @@ impl JobPass<'_> {
             volumes.pin_on_node(self.state, DataClaimKey { job, group, index: 0 }, node)
         } else {
             let claimed = data.pin(self.state, ranking.group(), order.index);
-            volumes.pin(self.state, data, ranking.group(), order.index, claimed)
+            let pin = volumes.pin(self.state, data, ranking.group(), order.index, claimed);
+            let instance = (&*order.version.job, ranking.group(), order.index);
+            self.state.pin_with_mirrors(pin, instance, None)
         };
         let is_free = order.node.is_none() && pin.is_none();
         let companion = is_free.then(|| ties.companion(self.state, order.index)).flatten();
@@ -489,6 +493,7 @@ impl JobPass<'_> {
         let ports = self.state.assign_ports(&node.fingerprint.address, &ranking.ports);
         let range = self.state.range_for(&order.version.job, &group.name, node);
         let address = range.and_then(|_| self.state.acquire_address(crate::AddressOwner::Allocation(id)));
+        let exclusive = self.state.is_exclusive_instance(&order.version.job, group, order.index);
         let allocation = self.state.write_allocation(Allocation {
             id,
             job: self.key.clone(),
@@ -501,7 +506,7 @@ impl JobPass<'_> {
             evaluation: self.evaluation,
             deployment,
             canary: order.is_canary,
-            exclusive: order.version.job.is_exclusive(group),
+            exclusive,
             reserved: ranking.reserved_on(node),
             disk_mb: group.ephemeral_disk.size_mb,
             ports,
@@ -515,6 +520,9 @@ impl JobPass<'_> {
         if let Some(previous) = previous {
             self.state
                 .change_allocation(previous, |previous| previous.next = Some(id));
+        }
+        if order.node.is_none() {
+            self.state.attach_mirrors(&allocation, &order.version.job, group);
         }
         if data.has_data {
             self.state.update_claim(&allocation);

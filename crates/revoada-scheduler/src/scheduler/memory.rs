@@ -136,6 +136,7 @@ pub(crate) struct SchedulerMemory {
     pub(super) collected_index: u64,
     /// The last report of each node about its engine. The nodes send them again to each new leader.
     pub(super) volume_reports: OrdMap<WorkId, Arc<crate::VolumeReport>>,
+    pub(super) mirrors: super::mirrors::MirrorMemory,
     timers: OrdSet<(u64, NamespacedName)>,
     timer_of_job: OrdMap<NamespacedName, u64>,
 }
@@ -189,6 +190,7 @@ impl SchedulerMemory {
         let job = self.timers.get_min().map(|timer| timer.0);
         job.into_iter()
             .chain(self.drain_deadlines.get_min().map(|timer| timer.0))
+            .chain(self.mirrors.due_ns)
             .min()
     }
 

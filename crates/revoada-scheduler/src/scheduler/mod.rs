@@ -25,6 +25,7 @@ mod ingress_routes;
 mod instances;
 mod job_pass;
 mod memory;
+mod mirrors;
 mod nodes;
 mod pod_services;
 mod ports;
@@ -54,6 +55,7 @@ use std::time::Duration;
 pub use clock::is_far_ahead;
 use evaluations::EvaluationCause;
 pub(crate) use memory::SchedulerMemory;
+pub use mirrors::{ImageInspection, mirror_refusals, uncovered_image_volumes};
 pub use relocation::{CANNOT_MOVE, RebalanceStep};
 pub use transfers::is_plain_volume_name;
 pub use updates::needs_new_allocations;
@@ -109,9 +111,19 @@ impl WorkState {
         self.memory.written_max = written_max;
         self.at_next_index(now_ns, |state| {
             state.memory.mark_due();
-            while state.memory.has_work() && state.may_write() {
-                state.advance_drains();
-                state.reconcile_marked_jobs();
+            // Volumes come after the jobs, so that a new writer is chosen where its service was placed.
+            let mut are_mirrors_current = false;
+            while state.may_write() && (state.memory.has_work() || !are_mirrors_current) {
+                are_mirrors_current = !state.memory.has_work();
+                if are_mirrors_current {
+                    state.advance_mirrors();
+                } else {
+                    state.advance_drains();
+                    state.reconcile_marked_jobs();
+                }
+            }
+            if !are_mirrors_current && state.all::<crate::MirroredVolume>().len() > 0 {
+                state.memory.mirrors.due_ns = Some(now_ns);
             }
         });
         if self.memory.has_work() {

@@ -76,6 +76,8 @@ impl GroupPlacer {
         let (group, index) = (self.ranking.group(), allocation.index);
         let claimed = self.data.pin(state, group, index);
         let pin = self.volumes.pin(state, &self.data, group, index, claimed);
+        let instance = (&*self.ranking.version.job, group, index);
+        let pin = state.pin_with_mirrors(pin, instance, Some(allocation.node));
         let companion = pin.is_none().then(|| self.ties.companion(state, index)).flatten();
         let earlier = allocation.reschedules.iter().map(|event| event.previous_node);
         let query = NodeQuery {

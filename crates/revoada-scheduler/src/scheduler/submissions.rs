@@ -218,6 +218,7 @@ impl WorkState {
                 job.id
             )));
         }
+        self.admit_mirrors(&job)?;
         let binds_image_volumes = self.records_volumes()
             && job.kind == JobType::Service
             && job.task_groups.iter().any(|group| keeps_image_volumes(&job, group));
@@ -393,6 +394,9 @@ impl WorkState {
             }
             let job = with_counts(&newest.job, &|name| (name == group).then_some(count))?;
             check_size(&job)?;
+            if count > previous_count {
+                self.admit_mirrors(&job)?;
+            }
             self.submit_if_changed(JobVersion {
                 job,
                 author,

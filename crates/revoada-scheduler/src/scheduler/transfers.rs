@@ -305,7 +305,9 @@ impl WorkState {
         let (name, node_name) = (&volume.name, &node.name);
         let (users, beside) = (self.active_users(&record), self.data_beside(&record, &node));
         let is_misfit = |user: &ActiveUser| !NodeRanking::new(self, user.version.clone(), user.position).keeps(to);
-        let reason = if to == volume.node {
+        let reason = if record.is_mirrored() {
+            format!("the volume {name:?} is mirrored, and to move it you also need the permission to get it")
+        } else if to == volume.node {
             format!("the volume {name:?} is already on {node_name}")
         } else if record.missing {
             format!("the engine of {} does not have the volume {name:?}", record.node_name)
@@ -444,6 +446,12 @@ impl WorkState {
             let reason = "the archive is empty, so the volume keeps its data".to_owned();
             return self.run_transfer_command(TransferCommand::Fail { transfer: id, reason });
         }
+        if let Some(reason) = self.import_problem(&transfer.volume, filled.bytes) {
+            return self.run_transfer_command(TransferCommand::Fail { transfer: id, reason });
+        }
+        let mirror = self
+            .mirror_named(&transfer.volume.namespace, &transfer.volume.name)
+            .cloned();
         let node = self.node_for(transfer.target.node)?;
         filled.engine = bounded_text(&filled.engine, limits::REPORTED_TEXT_BYTES_MAX);
         match &transfer.original {
@@ -462,7 +470,10 @@ impl WorkState {
                 });
             }
         }
-        transfer.obsolete.extend(transfer.original.clone());
+        match mirror {
+            Some(mirror) => self.mirror_again(&mirror, transfer.target.node),
+            None => transfer.obsolete.extend(transfer.original.clone()),
+        }
         (transfer.phase, transfer.filled) = (TransferPhase::Done, filled);
         self.put(transfer);
         self.memory.mark_blocked();

@@ -1,6 +1,6 @@
 //! The changes of a job that a running allocation can follow, and those that need a new one.
 
-use crate::{JobSpec, META_FAILURES_MAX, META_RESTART, TaskGroup, TaskSpec};
+use crate::{JobSpec, META_FAILURES_MAX, META_MIRRORS, META_RESTART, TaskGroup, TaskSpec};
 
 /// Returns true if running allocations of a group have to be replaced to get from one version of a job to another.
 pub fn needs_new_allocations(old: &JobSpec, new: &JobSpec, group: &str) -> bool {
@@ -11,7 +11,7 @@ pub fn needs_new_allocations(old: &JobSpec, new: &JobSpec, group: &str) -> bool 
     old.meta != new.meta
         || old.affinities != new.affinities
         || old.spreads != new.spreads
-        || before.meta != after.meta
+        || !has_same_meta(before, after)
         || before.affinities != after.affinities
         || before.spreads != after.spreads
         || before.ephemeral_disk != after.ephemeral_disk
@@ -20,6 +20,13 @@ pub fn needs_new_allocations(old: &JobSpec, new: &JobSpec, group: &str) -> bool 
         || before.volumes != after.volumes
         || before.tasks.len() != after.tasks.len()
         || !before.tasks.iter().all(is_kept)
+}
+
+/// The options of a mirrored volume change while it is mounted, so only its name counts.
+fn has_same_meta(before: &TaskGroup, after: &TaskGroup) -> bool {
+    let is_other = |(key, _): &(&String, &String)| *key != META_MIRRORS;
+    let [old, new] = [before, after].map(|group| group.declared_mirrors().unwrap_or_default());
+    old.keys().eq(new.keys()) && (before.meta.iter().filter(is_other)).eq(after.meta.iter().filter(is_other))
 }
 
 fn runs_the_same(before: &TaskSpec, after: &TaskSpec) -> bool {

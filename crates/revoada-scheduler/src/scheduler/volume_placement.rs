@@ -45,7 +45,8 @@ fn obstacle_of(state: &WorkState, volume: &VolumeRecord) -> Option<String> {
 }
 
 fn is_active(volume: &&Arc<VolumeRecord>) -> bool {
-    volume.status == VolumeStatus::Active
+    // A mirrored volume holds no work on the node of its record.
+    volume.status == VolumeStatus::Active && !volume.is_mirrored()
 }
 
 fn is_on(copies: &VolumeCopies, node: WorkId) -> bool {
@@ -226,6 +227,9 @@ impl GroupVolumes {
             let Some(name) = entry.strip_prefix(NAMED_VOLUME) else {
                 continue;
             };
+            if state.is_mirrored_entry(&key.job.namespace, &entry) {
+                continue;
+            }
             let is_common = data.named.contains(&entry);
             // In a job file, each replica has its own volume of a name, and so has each job.
             let is_one = group.count <= 1 || data.is_tied || !is_common;

@@ -27,6 +27,7 @@ struct PossibleOwner {
 
 fn is_engine_name(name: &str) -> bool {
     name.starts_with(ENGINE_VOLUME_PREFIX)
+        && !name.starts_with(crate::MIRROR_ENGINE_PREFIX)
         && name.len() <= REPORTED_TEXT_BYTES_MAX
         && name.chars().all(|letter| fits_engine_name(letter) || letter == '.')
 }
@@ -197,7 +198,7 @@ impl WorkState {
         for known in self.volumes_on_node(node.id).cloned().collect::<Vec<_>>() {
             let is_present = report.present.contains(&known.engine_name)
                 && (known.engine.is_empty() || known.engine == report.engine);
-            if !is_present && report.is_cut {
+            if known.is_mirrored() || (!is_present && report.is_cut) {
                 continue;
             }
             if !is_present && known.engine.is_empty() && !known.is_from_snapshot {

@@ -9,7 +9,7 @@ use revoada_core::timestamp::Timestamp;
 use super::constraints::matches_pieces;
 use super::data_claims::{ALLOCATION_INDEX, NAMED_VOLUME, data_patterns};
 use crate::{
-    Allocation, DEFAULT_NAMESPACE, DataClaim, DataClaimKey, JobSpec, JobType, NamespacedName, TaskGroup,
+    Allocation, DEFAULT_NAMESPACE, DataClaim, DataClaimKey, JobSpec, JobType, MirrorCommand, NamespacedName, TaskGroup,
     VolumeAdoption, VolumeCommand, VolumeKey, VolumeRecord, VolumeStatus, VolumeSummary, VolumeUser, WorkId, WorkNode,
     WorkRefused, WorkState, engine_name_part, keeps_image_volumes,
 };
@@ -185,6 +185,10 @@ impl WorkState {
 
     /// Returns the allocations that may run and have a volume mounted.
     pub fn allocations_using(&self, volume: &VolumeRecord) -> Vec<Arc<Allocation>> {
+        if let Some(mirror) = self.mirror_of(volume) {
+            let users = mirror.users.iter().filter_map(|id| self.get::<Allocation>(id));
+            return users.filter(|one| one.may_run()).cloned().collect();
+        }
         let mounts = |allocation: &Allocation| {
             let job = self.version_of(allocation).map(|version| &*version.job);
             match job.and_then(|job| Some(GroupMounts::new(job, job.group(&allocation.group)?))) {
@@ -228,6 +232,7 @@ impl WorkState {
                 image_folder: folder.filter(|folder| !folder.is_empty()),
                 recorded: Timestamp::from_ns(volume.create_ns).rfc3339_seconds(),
                 last_backup: volume.backup_ns.map(|ns| Timestamp::from_ns(ns).rfc3339_seconds()),
+                mirror: self.mirror_of(volume).map(|mirror| self.mirror_summary(mirror)),
             }
         };
         volumes.into_iter().map(summary).collect()
@@ -236,6 +241,8 @@ impl WorkState {
     pub(super) fn run_volume_command(&mut self, command: VolumeCommand) -> Result<(), WorkRefused> {
         match command {
             VolumeCommand::Enable => self.record_claimed_volumes(),
+            // A leader has to know the epoch also if the records begin later in its term.
+            VolumeCommand::Mirror(begin @ MirrorCommand::BeginTerm { .. }) => return self.run_mirror_command(begin),
             _ if !self.records_volumes() => {
                 let message = "the cluster keeps records of volumes only after `revoada upgrade finish`";
                 return Err(WorkRefused::Invalid(message.to_owned()));
@@ -245,9 +252,10 @@ impl WorkState {
             VolumeCommand::CancelDeletions => {
                 self.forget_transfers();
                 self.mark_restored_claims();
+                self.distrust_mirrors();
                 let doomed = self
                     .all::<VolumeRecord>()
-                    .filter(|volume| volume.status == VolumeStatus::Deleting);
+                    .filter(|volume| volume.status == VolumeStatus::Deleting && !volume.is_mirrored());
                 for volume in doomed.cloned().collect::<Vec<_>>() {
                     self.set_volume_status(&volume, VolumeStatus::Released);
                 }
@@ -255,6 +263,7 @@ impl WorkState {
             VolumeCommand::Adopt(adoption) => self.adopt_volume(&adoption)?,
             VolumeCommand::BackedUp { volumes, time_ns } => self.note_backup(&volumes, time_ns),
             VolumeCommand::Restored(volumes) => self.relocate_restored(&volumes),
+            VolumeCommand::Mirror(command) => return self.run_mirror_command(command),
         }
         self.memory.mark_blocked();
         Ok(())
@@ -298,6 +307,13 @@ impl WorkState {
             )));
         }
         self.refuse_if_mounted(&volume)?;
+        if self.is_being_converted(key) {
+            return Err(WorkRefused::Conflict(format!(
+                "the volume {:?} is being copied into a mirrored volume, and is deleted afterwards",
+                key.name
+            )));
+        }
+        self.delete_mirror_of(&volume);
         for claim in self.claims_on(&volume) {
             let mut rest = (*claim).clone();
             let is_it = |entry: &String| {
@@ -337,7 +353,10 @@ impl WorkState {
         let stored: BTreeSet<&str> = groups.iter().map(|one| one.job.id.as_str()).collect();
         groups.retain(|one| one.job.id == job.name && group.is_none_or(|group| one.group.name == group));
         for volume in before.volumes_in(&job.namespace) {
-            if volume.status != VolumeStatus::Active || node.is_some_and(|node| node != volume.key.node) {
+            if volume.status != VolumeStatus::Active
+                || volume.is_mirrored()
+                || node.is_some_and(|node| node != volume.key.node)
+            {
                 continue;
             }
             let is_claimed = |claim: &DataClaim| claim.node == volume.key.node && claim_holds(claim, volume);
@@ -374,6 +393,7 @@ impl WorkState {
         let Some(old) = self.remove::<VolumeRecord>(from) else {
             return;
         };
+        self.delete_mirror_of(&old);
         self.put(VolumeRecord {
             key: VolumeKey {
                 node: to.id,
@@ -406,6 +426,12 @@ impl WorkState {
 
     fn adopt_volume(&mut self, adoption: &VolumeAdoption) -> Result<(), WorkRefused> {
         let NamespacedName { namespace, name } = &adoption.volume;
+        if self.mirror_named(namespace, name).is_some() {
+            return Err(WorkRefused::Invalid(format!(
+                "the volume {name:?} is mirrored; to continue with another of its copies, run: revoada volume recover {}",
+                as_arguments(namespace, name)
+            )));
+        }
         let nodes = self.all::<WorkNode>().filter(|node| !node.purged);
         let to = nodes.filter(|node| node.name == adoption.to || is_id_of(&adoption.to, node.id));
         let to = to.max_by_key(|node| node.indexes.create).cloned();

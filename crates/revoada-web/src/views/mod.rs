@@ -14,6 +14,7 @@ mod load;
 pub mod log;
 pub mod node;
 mod outage;
+mod outage_volumes;
 pub mod overview;
 mod problems;
 pub mod resource;

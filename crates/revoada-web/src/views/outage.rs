@@ -13,11 +13,13 @@ use revoada_core::NodeId;
 use revoada_core::access::{AccessRequest, AccessVerb, cluster_resource};
 use revoada_core::error::ErrorKind;
 use revoada_core::text::counted;
+use revoada_scheduler::VolumeSummary;
 use revoada_sim::fleet::{OutageEvent, OutageForecast, OutageStep, RunningCluster, forecast_outage};
 use revoada_store::admin::ClusterStatus;
 use serde_json::Value;
 
 use super::applications::{read_nomad, runs_jobs};
+use super::outage_volumes;
 use crate::calls::{nomad_path, off_thread};
 use crate::limits::{READ_WITHIN, SUMMARY_ITEMS_MAX};
 use crate::parts::{PageProse, PageTone};
@@ -74,7 +76,9 @@ pub async fn forecast(visit: &PageVisit, dying: &BTreeSet<&str>) -> OutagePanel 
                 )));
             }
             let work = allocations(visit, dying, forecast.survives.is_some()).await;
-            panel.remarks.extend(work.iter().map(|remark| PageProse::new(remark)));
+            let data = volumes(visit, dying, forecast.survives.is_some()).await;
+            let remarks = work.iter().chain(&data);
+            panel.remarks.extend(remarks.map(|remark| PageProse::new(remark)));
         }
         Err(failure) => {
             "No forecast".clone_into(&mut panel.verdict);
@@ -205,6 +209,26 @@ fn line_of(step: &OutageStep) -> OutageLine {
         ms => span(ms),
     };
     OutageLine { after, text }
+}
+
+/// Describes the volumes that have data on the dying nodes, as far as the visitor may see them.
+async fn volumes(visit: &PageVisit, dying: &BTreeSet<&str>, keeps_quorum: bool) -> Vec<String> {
+    if !runs_jobs(visit) {
+        return Vec::new();
+    }
+    let all = read_nomad::<Vec<VolumeSummary>>(visit, nomad_path(&["revoada", "volumes"], "*")).await;
+    let forecasts = all.iter().flatten();
+    let mut remarks: Vec<String> = forecasts
+        .filter_map(|volume| outage_volumes::forecast(volume, dying, keeps_quorum))
+        .collect();
+    if remarks.len() > SUMMARY_ITEMS_MAX {
+        let more = remarks.split_off(SUMMARY_ITEMS_MAX).len() as u64;
+        remarks.push(format!(
+            "It also affects {}.",
+            counted(more, "more volume", "more volumes")
+        ));
+    }
+    remarks
 }
 
 /// Describes the allocations on the dying nodes, as far as the visitor may see them.

@@ -4,7 +4,7 @@ use askama::Template;
 use axum::http::Method;
 use revoada_client::Failure;
 use revoada_core::text::byte_size;
-use revoada_scheduler::{DEFAULT_NAMESPACE, VolumeCondition, VolumeSummary};
+use revoada_scheduler::{CopyCondition, CopySummary, DEFAULT_NAMESPACE, VolumeCondition, VolumeSummary};
 
 use super::applications::runs_jobs;
 use super::jobs::switched_off;
@@ -20,12 +20,19 @@ struct UserLink {
     href: String,
 }
 
+struct CopyLine<'a> {
+    node: &'a str,
+    state: StateBadge,
+}
+
 struct VolumeRow<'a> {
     of: &'a VolumeSummary,
     remark: String,
     condition: StateBadge,
     /// None for a node that was removed.
     node_href: Option<String>,
+    /// Empty unless it is mirrored.
+    copies: Vec<CopyLine<'a>>,
     size: String,
     backed_up: PageTime,
     users: Vec<UserLink>,
@@ -75,8 +82,11 @@ fn row<'a>(visit: &PageVisit, volume: &'a VolumeSummary) -> VolumeRow<'a> {
     let tone = match condition {
         VolumeCondition::InUse => PageTone::Good,
         VolumeCondition::Idle => PageTone::Plain,
-        VolumeCondition::Released | VolumeCondition::Deleting => PageTone::Warn,
-        VolumeCondition::Missing | VolumeCondition::NodeDown | VolumeCondition::NodeRemoved => PageTone::Bad,
+        VolumeCondition::Released | VolumeCondition::Deleting | VolumeCondition::Degraded => PageTone::Warn,
+        VolumeCondition::Missing
+        | VolumeCondition::NodeDown
+        | VolumeCondition::NodeRemoved
+        | VolumeCondition::Unavailable => PageTone::Bad,
     };
     let namespace = (volume.namespace != DEFAULT_NAMESPACE).then(|| format!("in {}", volume.namespace));
     let origin = volume
@@ -87,13 +97,39 @@ fn row<'a>(visit: &PageVisit, volume: &'a VolumeSummary) -> VolumeRow<'a> {
         label: format!("{}/{}", user.job, user.group),
         href: JobAddress::new(&user.job, &volume.namespace).link("/ui/job", &[]),
     });
+    let mirror = volume.mirror.as_ref();
+    let used = volume.size_bytes.map(byte_size);
+    let problem = mirror.and_then(|mirror| mirror.problem.clone());
     VolumeRow {
         of: volume,
-        remark: namespace.into_iter().chain(origin).collect::<Vec<_>>().join(", "),
+        remark: namespace
+            .into_iter()
+            .chain(origin)
+            .chain(problem)
+            .collect::<Vec<_>>()
+            .join(", "),
         condition: tone.badge(condition.name()),
         node_href: volume.node_status.map(|_| link("/ui/node", &[("name", &volume.node)])),
-        size: volume.size_bytes.map(byte_size).unwrap_or_default(),
+        copies: mirror.iter().flat_map(|mirror| &mirror.copies).map(copy_line).collect(),
+        size: Vec::from_iter(
+            used.into_iter()
+                .chain(mirror.map(|mirror| byte_size(mirror.size_bytes))),
+        )
+        .join(" of "),
         backed_up: visit.time(volume.last_backup.as_deref().unwrap_or_default()),
         users: users.collect(),
+    }
+}
+
+fn copy_line(copy: &CopySummary) -> CopyLine<'_> {
+    let tone = match copy.state {
+        CopyCondition::InSync => PageTone::Good,
+        CopyCondition::SetAside => PageTone::Plain,
+        CopyCondition::Resyncing | CopyCondition::Unverified => PageTone::Warn,
+        CopyCondition::InSyncUnreachable | CopyCondition::Absent | CopyCondition::Failed => PageTone::Bad,
+    };
+    CopyLine {
+        node: &copy.node,
+        state: tone.badge(&copy.state_text()),
     }
 }

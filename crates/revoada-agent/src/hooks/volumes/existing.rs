@@ -7,7 +7,7 @@ use revoada_scheduler::{VolumeSource, VolumeStatus, engine_volume_name};
 
 use super::{NodeVolumes, is_in};
 use crate::containers::recoverable;
-use crate::driver::{TaskProgress, TaskSetupError, VolumeProvider, WantedVolume};
+use crate::driver::{MirroredPlace, TaskProgress, TaskSetupError, VolumeProvider, WantedVolume};
 use crate::task::TaskContext;
 
 /// Provides the named volumes that have their current data on this node.
@@ -22,6 +22,9 @@ impl VolumeProvider for ExistingVolumes {
         _: TaskProgress<'_>,
     ) -> Result<String, TaskSetupError> {
         let (WantedVolume::Named(name) | WantedVolume::OfImage(name)) = volume;
+        if self.0.mirrors.is_mirrored(task, name) {
+            return self.0.mirrors.provide_mounted(task, name).await;
+        }
         let (of, source) = (&task.of.allocation, VolumeSource::Named(name.clone()));
         let engine = self.0.containers.engine().await?;
         let present = self.0.refresh(&engine).await;
@@ -40,5 +43,9 @@ impl VolumeProvider for ExistingVolumes {
                 task.of.settings.name
             ))
         })
+    }
+
+    fn mirrored(&self, engine_name: &str) -> Option<MirroredPlace> {
+        self.0.mirrors.place_of(engine_name)
     }
 }

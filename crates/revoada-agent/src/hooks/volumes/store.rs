@@ -8,7 +8,7 @@ use std::time::Duration;
 use revoada_scheduler::limits::VOLUMES_PER_NODE_MAX;
 use revoada_scheduler::{
     ENGINE_VOLUME_PREFIX, MountedVolume, NodeAssignment, NodeFingerprint, VolumeReport, VolumeSizes, VolumeStatus,
-    WorkId, engine_volume_prefix,
+    WorkId, copy_of_engine_name, engine_volume_prefix,
 };
 use tokio::sync::watch;
 
@@ -17,6 +17,7 @@ use super::{adoption_mark, is_in, record_use};
 use crate::containers::ContainerDrivers;
 use crate::containers::engine::{CHANGE_TIME, EngineCallError, EngineClient};
 use crate::driver::TaskSetupError;
+use crate::hooks::mirrors::NodeMirrors;
 use crate::settings::AgentSettings;
 
 /// The interval at which the engine is asked for its volumes, which others may delete.
@@ -33,7 +34,11 @@ pub(crate) struct NodeVolumes {
     report: watch::Sender<Option<Arc<VolumeReport>>>,
     /// The last listing. Its lock covers each listing and each change, so no older listing replaces a newer one.
     listed: tokio::sync::Mutex<BTreeSet<String>>,
+    /// The last report that the leader has stored; none unless a leader has answered that keeps records.
+    stored: watch::Sender<Option<Arc<VolumeReport>>>,
     meter: Arc<VolumeMeter>,
+    /// The copies of mirrored volumes, which are not in the engine's store.
+    pub mirrors: NodeMirrors,
 }
 
 impl NodeVolumes {
@@ -46,8 +51,10 @@ impl NodeVolumes {
         Arc::new(Self {
             settings: Arc::clone(settings),
             containers: Arc::clone(containers),
+            mirrors: NodeMirrors::new(settings, containers, assignment.clone()),
             assignment,
             report: watch::Sender::default(),
+            stored: watch::Sender::default(),
             listed: tokio::sync::Mutex::default(),
             meter: Arc::default(),
         })
@@ -72,6 +79,23 @@ impl NodeVolumes {
 
     pub(super) fn note_mount(&self, mounted: MountedVolume) {
         self.change_report(|report| _ = report.mounted.insert(mounted));
+    }
+
+    /// Takes note of the report that the leader has stored.
+    pub fn note_stored(&self, stored: Option<Arc<VolumeReport>>) {
+        self.stored.send_replace(stored);
+    }
+
+    /// Waits until the leader knows of a volume. If a task wrote to it before, and the node died, the task's replacement
+    /// would start elsewhere on an empty one.
+    pub(super) async fn until_recorded(&self, mounted: &MountedVolume) {
+        let assignment = Arc::clone(&self.assignment.borrow());
+        let mut records = assignment.volumes.iter();
+        if !records.any(|record| record.engine_name == mounted.engine_name && record.status == VolumeStatus::Active) {
+            let has_it =
+                |stored: &Option<Arc<VolumeReport>>| stored.as_ref().is_none_or(|one| one.mounted.contains(mounted));
+            drop(self.stored.subscribe().wait_for(has_it).await);
+        }
     }
 
     pub(super) fn forget_mounts(&self, allocation: WorkId) {
@@ -99,7 +123,7 @@ impl NodeVolumes {
         let names = engine.ask(&["volume", "ls", "--quiet"]).await?;
         *listed = names
             .lines()
-            .filter(|name| name.starts_with(ENGINE_VOLUME_PREFIX))
+            .filter(|name| name.starts_with(ENGINE_VOLUME_PREFIX) && copy_of_engine_name(name).is_none())
             .map(str::to_owned)
             .collect();
         self.publish(engine, &listed);
@@ -167,7 +191,12 @@ impl NodeVolumes {
     /// Returns the folders of volumes on this machine, by the engine's names. It fails if one of them does not exist.
     pub async fn mountpoints(&self, engine_names: &[&str]) -> Result<BTreeMap<String, PathBuf>, TaskSetupError> {
         let (engine, mut folders) = (self.containers.engine().await?, BTreeMap::new());
-        for some in engine_names.chunks(INSPECTED_MAX) {
+        let is_mirrored = |name: &&str| copy_of_engine_name(name).is_some();
+        let (mirrored, ordinary): (Vec<&str>, Vec<&str>) = engine_names.iter().copied().partition(is_mirrored);
+        for name in mirrored {
+            folders.insert(name.to_owned(), self.mirrors.files_of(name)?);
+        }
+        for some in ordinary.chunks(INSPECTED_MAX) {
             let question = [&["volume", "inspect", "--format={{.Name}} {{.Mountpoint}}"], some].concat();
             let answer = engine
                 .ask(&question)
@@ -185,7 +214,16 @@ impl NodeVolumes {
         let names = assignment.volumes.iter().map(|record| record.engine_name.as_str());
         let present = names.filter(|name| report.as_ref().is_some_and(|report| report.present.contains(*name)));
         let folders = self.mountpoints(&present.collect::<Vec<_>>()).await;
-        self.meter.measure(folders.unwrap_or_default()).await
+        let mut sizes = self.meter.measure(folders.unwrap_or_default()).await;
+        for record in assignment.volumes.iter().filter(|record| record.is_mirrored()) {
+            if let Ok(files) = self.mirrors.files_of(&record.engine_name)
+                && let Ok(disk) = revoada_net::task::blocking(move || rustix::fs::statvfs(files)).await
+            {
+                let used_bytes = disk.f_blocks.saturating_sub(disk.f_bfree).saturating_mul(disk.f_frsize);
+                sizes.insert(record.engine_name.clone(), used_bytes);
+            }
+        }
+        sizes
     }
 
     /// Returns true for a volume that another node has created.
@@ -213,7 +251,7 @@ impl NodeVolumes {
         let kept = assignment
             .volumes
             .iter()
-            .filter(|record| record.status != VolumeStatus::Deleting);
+            .filter(|record| record.status != VolumeStatus::Deleting && !record.is_mirrored());
         let names = kept.map(|record| record.engine_name.clone());
         names.filter(|name| self.is_adopted(name)).collect()
     }

@@ -169,3 +169,32 @@ fn without_create_host_path_a_source_has_to_exist() {
     );
     assert!(project.problems(&file("./nas")).contains("./nas does not exist"));
 }
+
+#[test]
+fn a_mirrored_volume_is_named_in_the_groups_that_mount_it() {
+    let file = |options: &str| {
+        services(&["'db:/d'", "'logs:/l'"]) + &format!("volumes: {{logs: {{}}, db: {{x-revoada: {options}}}}}")
+    };
+    let admitted = empty().admit(&file("{size: 10GiB, copies: 3}"));
+    let entries = admitted
+        .job
+        .task_groups
+        .iter()
+        .map(|group| group.meta.get("revoada.mirrors").map(String::as_str));
+    assert_eq!(
+        Vec::from_iter(entries),
+        [Some("myshop_db size=10240MiB copies=3 min_copies=1"), None]
+    );
+    for (options, reason) in [
+        ("{copies: 2}", "volumes.db.x-revoada: a mirrored volume needs a size"),
+        ("{size: big}", "volumes.db.x-revoada.size: \"big\" is not a size"),
+        ("{size: 1g, copys: 2}", "volumes.db.x-revoada.copys: is an unknown key"),
+        ("{size: 1g, min_copies: 3}", "volumes.db.x-revoada: min_copies is 3"),
+    ] {
+        let problems = empty().problems(&file(options));
+        assert!(
+            problems.lines().count() == 1 && problems.starts_with(reason),
+            "{problems:?}"
+        );
+    }
+}

@@ -167,3 +167,22 @@ fn a_host_port_opens_only_its_protocol_and_its_address() {
             .contains("ports[1] has a second hostIP")
     );
 }
+
+#[test]
+fn a_claim_of_the_class_mirrored_becomes_a_mirrored_volume() {
+    let resource = pod(CLAIM, "volumeMounts: [{name: v, mountPath: /d}]");
+    let translated = |claim: &str| {
+        let referenced = PodJob::references(&resource).into_iter().map(|one| (one, yaml(claim)));
+        let job = job_of_resource(&resource, &referenced.collect(), PodSupport::Full);
+        job.map(|job| job.job["TaskGroups"][0]["Meta"]["revoada.mirrors"].clone())
+    };
+    let claim = "{metadata: {name: data, annotations: {revoada.dev/copies: '3'}}, \
+        spec: {storageClassName: mirrored, resources: {requests: {storage: 2Gi}}}}";
+    assert_eq!(translated(claim).unwrap(), "data size=2048MiB copies=3 min_copies=1");
+    assert_eq!(translated(&claim.replace("mirrored", "standard")).unwrap(), Value::Null);
+    let refusal = translated(&claim.replace("storage: 2Gi", "")).unwrap_err();
+    assert!(
+        refusal.problems[0].contains("needs spec.resources.requests.storage"),
+        "{refusal}"
+    );
+}

@@ -8,6 +8,7 @@ mod exclusive;
 mod global_services;
 mod host_paths;
 mod ingress;
+mod mirrors;
 mod network;
 mod network_properties;
 mod node_changes;

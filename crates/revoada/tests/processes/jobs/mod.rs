@@ -7,6 +7,7 @@ mod drains;
 mod exclusive;
 mod files;
 mod ingress;
+mod mirrors;
 mod mistakes;
 mod monitoring;
 mod nomad;

@@ -11,7 +11,7 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use super::departure;
-use super::volume::left_behind;
+use super::volume::{left_behind, mirror};
 use crate::confirm::confirm;
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
@@ -35,7 +35,9 @@ only this node has are copied to another node. Then the data of the node is
 deleted, and the machine can join again. Volumes of jobs stay in the container
 engine; the command names them first. Older data and settings that `join` has
 kept, in former-TIME and removed-CLUSTER.yaml, stay too. `revoada remove NODE`
-removes a node from another machine, even if the node is down.")]
+removes a node from another machine, even if the node is down.
+
+The copies of mirrored volumes are not deleted: they move to former-TIME.")]
 pub struct LeaveArguments {
     /// Does not ask for confirmation
     #[arg(long)]
@@ -43,6 +45,9 @@ pub struct LeaveArguments {
     /// Deletes the node without notifying the cluster, for instance because the cluster no longer exists
     #[arg(long)]
     pub force: bool,
+    /// Leaves even if this node has the last copy in sync of a mirrored volume
+    #[arg(long)]
+    pub accept_loss: bool,
 }
 
 pub async fn run(context: &CommandContext, arguments: &LeaveArguments) -> CommandOutcome {
@@ -95,6 +100,9 @@ pub async fn run(context: &CommandContext, arguments: &LeaveArguments) -> Comman
             )),
             _ => CliError::from(error),
         };
+        if arguments.accept_loss {
+            mirror::accept_removal(&client, name).await.map_err(explain)?;
+        }
         let attempt = async || client.depart(name, Departure::Remove, false).await.map_err(explain);
         departure::until_granted(&context.out, name, Departure::Remove, attempt).await?;
         wait_until_removed(&folders, name).await?;

@@ -14,7 +14,7 @@ use revoada_store::admin::{ClusterStatus, GrantedRoleRequest, RoleRequest};
 
 use super::departure::{self, OUTAGE_MAX};
 use super::job::drain::end_nomad_drain;
-use super::volume::left_behind;
+use super::volume::{left_behind, mirror};
 use crate::confirm::can_ask;
 use crate::connect::{CommandContext, RespondingNode};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
@@ -56,6 +56,9 @@ pub struct RemovedNode {
     /// Does not wait for copies of data that only this node has, as for a stolen machine
     #[arg(long)]
     pub force: bool,
+    /// Removes it even if it has the last copy in sync of a mirrored volume
+    #[arg(long)]
+    pub accept_loss: bool,
 }
 
 /// Returns the help below the options of one of these commands, which begins with an example.
@@ -144,7 +147,13 @@ pub async fn restore(context: &CommandContext, of: &OfNode) -> CommandOutcome {
 }
 
 /// Removes a node, and returns when the cluster no longer has it. Another node replaces it first, if it votes.
-pub async fn remove(context: &CommandContext, RemovedNode { node, yes, force }: &RemovedNode) -> CommandOutcome {
+pub async fn remove(context: &CommandContext, removed: &RemovedNode) -> CommandOutcome {
+    let RemovedNode {
+        node,
+        yes,
+        force,
+        accept_loss,
+    } = removed;
     let question = format!("the node {node:?} will be removed permanently");
     if warn_of_volumes(context, node).await && can_ask() {
         context.confirm(&question, *yes).await?;
@@ -158,6 +167,11 @@ pub async fn remove(context: &CommandContext, RemovedNode { node, yes, force }: 
     } else {
         Departure::Remove
     };
+    if *accept_loss {
+        context
+            .call(async |client| mirror::accept_removal(client, node).await)
+            .await?;
+    }
     let mut granted = depart(context, node, departure, false).await?;
     let deadline = Instant::now() + REMOVED_WITHIN;
     let mut progress = match granted.done {

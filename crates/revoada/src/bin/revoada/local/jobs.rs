@@ -86,6 +86,12 @@ pub async fn delete_volumes(node: &Path) -> Result<(), CliError> {
 
 /// Ends the tasks of these nodes gently, all at once.
 pub async fn stop_tasks(folder: &LocalClusterFolder, names: &[&str]) -> Result<(), CliError> {
+    // A mirrored volume is unmounted while its copies on the other nodes still answer. A failure shows again below.
+    let unmounting = names.iter().map(|name| {
+        let folder = folder.node(name).join(JobsConfig::FOLDER);
+        tokio::task::spawn_blocking(move || revoada_agent::stop_writers(&folder))
+    });
+    join_all(unmounting).await;
     let stopping = names.iter().map(async |name| end_tasks(&folder.node(name), true).await);
     join_all(stopping).await.into_iter().collect()
 }

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use revoada::client::{Client, ClientError, Endpoint};
-use revoada::node::config::{NodeConfig, SeedNodes};
+use revoada::node::config::{JobsConfig, NodeConfig, SeedNodes};
 use revoada::node::joining::{MemberDirectory, StoredDirectory, UntrustedMembership};
 use revoada::node::{BOOTSTRAPPED_FILE, JOINED_AT, has_lost_first_data, is_node_entry};
 use revoada_core::cluster_file::ClusterFile;
@@ -499,6 +499,7 @@ impl MachineFolders {
     /// Deletes the node's files and its unit, so that the machine can join a cluster again, with a new key. Other files in
     /// its folders, and backups, stay. If this is interrupted, [`Self::finish_deletion`] continues it.
     pub fn delete(&self) -> Result<(), CliError> {
+        self.keep_aside(Vec::new())?;
         let deleted = self.config.join(DELETED_CONFIG);
         remove(&self.config(), fs::rename(self.config(), &deleted))?;
         sync_deletions(&self.config)?;
@@ -535,7 +536,7 @@ impl MachineFolders {
         let mut kept = self.node_entries()?;
         kept.retain(|path| path.ends_with("log") || path.ends_with("checkpoints"));
         // The file that records the removal stays until the end, so an interrupted attempt never starts the node.
-        let former = self.move_aside(kept)?;
+        let former = self.keep_aside(kept)?;
         self.delete().map(|()| former)
     }
 
@@ -561,6 +562,21 @@ impl MachineFolders {
         let mut left = self.node_entries()?;
         left.retain(|path| !KEPT_FILES.iter().any(|kept| path.ends_with(kept)));
         self.move_aside(left)
+    }
+
+    /// Moves these entries and the copies of mirrored volumes into a folder beside the node, and returns that folder.
+    fn keep_aside(&self, mut kept: Vec<PathBuf>) -> Result<Option<PathBuf>, CliError> {
+        let copies = revoada_agent::mirror_copies_folder(&self.data.join(JobsConfig::FOLDER));
+        let has_copies = !paths_in(&copies, |_| true)?.is_empty();
+        kept.extend(has_copies.then_some(copies));
+        let former = self.move_aside(kept)?;
+        if let Some(former) = former.as_ref().filter(|_| has_copies) {
+            note(format!(
+                "the copies of mirrored volumes are kept in {}",
+                former.display()
+            ));
+        }
+        Ok(former)
     }
 
     fn move_aside(&self, left: Vec<PathBuf>) -> Result<Option<PathBuf>, CliError> {

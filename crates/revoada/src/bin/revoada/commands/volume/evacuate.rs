@@ -51,7 +51,8 @@ async fn volumes_in_use(context: &CommandContext, node: &str) -> Result<Vec<Volu
     volumes.retain(|volume| {
         let is_global = |user: &VolumeUser| global.contains(&(&*volume.namespace, &*user.job));
         let is_there = volume.node == node && volume.node_status.is_some() && volume.status == VolumeStatus::Active;
-        is_there && !volume.users.is_empty() && !volume.users.iter().any(is_global)
+        // A mirrored volume follows its services to another copy by itself.
+        is_there && volume.mirror.is_none() && !volume.users.is_empty() && !volume.users.iter().any(is_global)
     });
     Ok(volumes)
 }

@@ -38,7 +38,9 @@ fn lines(volumes: &[VolumeSummary], node: &str) -> Vec<String> {
     let id = node.parse().ok().map(|id: NodeId| WorkId::of_bytes(id.as_bytes()));
     // A removed node may have had the same name.
     let is_there = |volume: &&VolumeSummary| {
+        let mut copies = volume.mirror.iter().flat_map(|mirror| mirror.usable_copies());
         volume.node_status.is_some()
+            && !copies.any(|copy| copy.node_id != volume.node_id)
             && volume.status != VolumeStatus::Deleting
             && (volume.node == node || Some(volume.node_id) == id)
     };

@@ -5,10 +5,11 @@ use std::collections::BTreeSet;
 use clap::Args;
 use revoada::client::nomad::NomadRequest;
 use revoada_core::text::byte_size;
-use revoada_scheduler::{DEFAULT_NAMESPACE, VolumeCondition, VolumeSummary};
+use revoada_scheduler::{CopySummary, DEFAULT_NAMESPACE, MirrorSummary, VolumeCondition, VolumeSummary};
 use serde_json::json;
 
 use super::NamedVolume;
+use super::mirror::copies_text;
 use crate::connect::CommandContext;
 use crate::failure::{CommandExit, CommandOutcome};
 use crate::output::{OutputFormat, TableCell, TextStyle, TextTable, note, printable};
@@ -58,14 +59,21 @@ fn condition(volume: &VolumeSummary) -> (&'static str, TextStyle) {
     let condition = volume.condition();
     let style = match condition {
         VolumeCondition::InUse | VolumeCondition::Idle => TextStyle::Good,
-        VolumeCondition::Released | VolumeCondition::Deleting => TextStyle::Warn,
-        VolumeCondition::Missing | VolumeCondition::NodeDown | VolumeCondition::NodeRemoved => TextStyle::Bad,
+        VolumeCondition::Released | VolumeCondition::Deleting | VolumeCondition::Degraded => TextStyle::Warn,
+        VolumeCondition::Missing
+        | VolumeCondition::NodeDown
+        | VolumeCondition::NodeRemoved
+        | VolumeCondition::Unavailable => TextStyle::Bad,
     };
     (condition.name(), style)
 }
 
 fn size(volume: &VolumeSummary) -> String {
-    volume.size_bytes.map_or_else(|| "-".to_owned(), byte_size)
+    let used = volume.size_bytes.map_or_else(|| "-".to_owned(), byte_size);
+    match &volume.mirror {
+        Some(mirror) => format!("{used} of {}", byte_size(mirror.size_bytes)),
+        None => used,
+    }
 }
 
 fn last_backup(volume: &VolumeSummary) -> &str {
@@ -84,8 +92,19 @@ fn users(volume: &VolumeSummary) -> String {
 
 fn table(volumes: &[VolumeSummary], with_namespaces: bool) -> TextTable {
     let skipped = usize::from(!with_namespaces);
-    let mut table =
-        TextTable::new(&["NAMESPACE", "NAME", "NODE", "SIZE", "STATUS", "LAST BACKUP", "USERS"][skipped..]).wrapped();
+    let has_mirrors = volumes.iter().any(|volume| volume.mirror.is_some());
+    let titles = [
+        "NAMESPACE",
+        "NAME",
+        "NODE",
+        "SIZE",
+        "STATUS",
+        "LAST BACKUP",
+        "USERS",
+        "COPIES",
+    ];
+    let end = titles.len() - usize::from(!has_mirrors);
+    let mut table = TextTable::new(&titles[skipped..end]).wrapped();
     for volume in volumes {
         let (condition, style) = condition(volume);
         let cells = [
@@ -96,8 +115,9 @@ fn table(volumes: &[VolumeSummary], with_namespaces: bool) -> TextTable {
             TableCell::styled(condition, style),
             last_backup(volume).into(),
             users(volume).into(),
+            or_dash(volume.mirror.iter().map(copies_text)).into(),
         ];
-        table.row(cells.into_iter().skip(skipped));
+        table.row(cells.into_iter().take(end).skip(skipped));
     }
     table
 }
@@ -130,7 +150,23 @@ fn details(volume: &VolumeSummary) -> String {
         ("recorded", volume.recorded.clone()),
     ];
     let line = |(label, value): (&str, String)| printable(&format!("{label:<12} {value}")) + "\n";
-    fields.into_iter().map(line).collect()
+    let of_mirror = volume.mirror.iter().flat_map(mirror_fields);
+    fields.into_iter().chain(of_mirror).map(line).collect()
+}
+
+fn mirror_fields(mirror: &MirrorSummary) -> Vec<(&'static str, String)> {
+    let describe = |copy: &CopySummary| {
+        let role = if copy.is_writer { ", mounted" } else { "" };
+        let problem = copy.problem.as_ref().map(|problem| format!(": {problem}"));
+        let state = copy.state_text() + role + &problem.unwrap_or_default();
+        ("copy", format!("{} on {}, {state}", copy.id, copy.node))
+    };
+    let copies = format!("{}, of which a write needs {}", mirror.copies_wanted, mirror.min_copies);
+    let mut fields = vec![("copies", copies)];
+    fields.extend(mirror.copies.iter().map(describe));
+    fields.extend(mirror.moving_to.clone().map(|node| ("moving to", node)));
+    fields.extend(mirror.problem.clone().map(|problem| ("problem", problem)));
+    fields
 }
 
 #[cfg(test)]
@@ -166,5 +202,36 @@ shop_db  node-1  123.4 MiB  in use        2030-01-31T18:00:00Z  shop/db
 shop_db  node-2  -          node removed  never                 -
 ";
         assert_eq!(table(&[used, left], false).render(OutputDevice::PLAIN), expected);
+    }
+
+    #[test]
+    fn a_mirrored_volume_shows_its_copies_and_their_resync() {
+        let copy = |node: &str, state, resync_percent| CopySummary {
+            node: node.to_owned(),
+            state,
+            resync_percent,
+            ..CopySummary::default()
+        };
+        let volume = VolumeSummary {
+            name: "db".to_owned(),
+            node: "a".to_owned(),
+            size_bytes: Some(1 << 20),
+            mirror: Some(MirrorSummary {
+                size_bytes: 1 << 30,
+                copies_wanted: 2,
+                min_copies: 1,
+                copies: vec![
+                    copy("a", revoada_scheduler::CopyCondition::InSync, None),
+                    copy("b", revoada_scheduler::CopyCondition::Resyncing, Some(40)),
+                ],
+                ..MirrorSummary::default()
+            }),
+            ..VolumeSummary::default()
+        };
+        let expected = "\
+NAME  NODE  SIZE                STATUS    LAST BACKUP  USERS  COPIES
+db    a     1.0 MiB of 1.0 GiB  degraded  never        -      a (in sync), b (resyncing 40%)
+";
+        assert_eq!(table(&[volume], false).render(OutputDevice::PLAIN), expected);
     }
 }

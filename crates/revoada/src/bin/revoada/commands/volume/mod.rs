@@ -7,6 +7,7 @@ mod export;
 mod import;
 pub mod left_behind;
 mod list;
+pub mod mirror;
 mod restore;
 mod transfer;
 
@@ -32,6 +33,8 @@ Examples:
   revoada volume move shop_db --to node-2
   revoada volume restore shop_db --at 2h --as shop_db_old
   revoada volume cancel shop_db
+  revoada volume grow shop_db --size 20GiB
+  revoada volume recover shop_db --accept-loss
   revoada volume delete shop_db --node node-2
   revoada volume adopt shop_db --to node-3     after node-3 has joined again
 
@@ -58,6 +61,10 @@ pub enum VolumeSubcommand {
     Restore(restore::VolumeRestoreArguments),
     /// Ends a move, import or restore, and keeps the volume as it was
     Cancel(NamedVolume),
+    /// Enlarges a mirrored volume
+    Grow(mirror::GrowArguments),
+    /// Continues with an outdated copy of a mirrored volume
+    Recover(mirror::RecoverArguments),
     /// Deletes a volume that no job uses, with its files
     Delete(delete::DeleteArguments),
     /// Uses data that a node's engine already has as a volume
@@ -143,6 +150,8 @@ pub async fn run(context: &CommandContext, arguments: VolumeArguments) -> Comman
             .map(|()| CommandExit::Done),
         VolumeSubcommand::Restore(arguments) => restore::run(context, arguments).await.map(|()| CommandExit::Done),
         VolumeSubcommand::Cancel(volume) => transfer::cancel(context, &volume).await.map(|()| CommandExit::Done),
+        VolumeSubcommand::Grow(arguments) => mirror::grow(context, &arguments).await.map(|()| CommandExit::Done),
+        VolumeSubcommand::Recover(arguments) => mirror::recover(context, &arguments).await.map(|()| CommandExit::Done),
         VolumeSubcommand::Delete(arguments) => delete::run(context, &arguments).await,
         VolumeSubcommand::Adopt(arguments) => adopt::run(context, &arguments).await,
     }

@@ -9,7 +9,7 @@ use revoada_core::text::{byte_size, counted, shell_word};
 use revoada_scheduler::{TransferPhase, TransferProgress, VolumeSummary, VolumeTransfer};
 use serde_json::{Value, json};
 
-use super::{NamedVolume, call, read};
+use super::{NamedVolume, call, mirror, read};
 use crate::commands::content::progress_bar;
 use crate::commands::interruption::Interruption;
 use crate::commands::permissions;
@@ -33,6 +33,9 @@ pub struct MoveArguments {
 /// Moves a volume, and then the others without which its services could not start on the new node.
 pub async fn relocate(context: &CommandContext, arguments: &MoveArguments) -> Result<(), CliError> {
     context.name_target()?;
+    if mirror::find(context, &arguments.volume).await.is_some() {
+        return mirror::relocate(context, &arguments.volume, &arguments.to).await;
+    }
     move_together(context, &arguments.volume, &arguments.to, |ended| {
         report(context, ended)
     })
@@ -116,6 +119,12 @@ async fn move_one(
 }
 
 pub async fn cancel(context: &CommandContext, volume: &NamedVolume) -> Result<(), CliError> {
+    if mirror::find(context, volume)
+        .await
+        .is_some_and(|one| one.moving_to.is_some())
+    {
+        return mirror::cancel_move(context, volume).await;
+    }
     let request = NomadRequest::put(&["revoada", "volume", &volume.name, "cancel"], &Value::Null);
     let transfer = call_transfer(context, &volume.request(request)).await?.transfer;
     if transfer.phase == TransferPhase::Done {

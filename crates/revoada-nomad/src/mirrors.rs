@@ -1,0 +1,149 @@
+//! The routes of mirrored volumes, and the checks of a job that asks for them.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::extract::Request;
+use futures::future::join_all;
+use revoada_core::access::AccessVerb;
+use revoada_core::error::ErrorKind;
+use revoada_scheduler::{
+    CopyCondition, JobDocument, JobVersion, MirrorCommand, ResyncPercents, StandbyGroup, VolumeCommand, VolumeSummary,
+    WorkCommand, WorkId, WorkState, uncovered_image_volumes,
+};
+use serde::de::DeserializeOwned;
+use serde_json::json;
+
+use crate::call::{AuditedChange, NomadAnswer, NomadCall, read_body};
+use crate::limits::{BODY_BYTES_INLINE_MAX, IMAGE_VOLUMES_WAIT_MAX, VOLUME_SIZES_WAIT_MAX};
+use crate::permission::{NomadPermission, VOLUMES};
+use crate::refusal::NomadRefusal;
+use crate::transfers::node_named;
+use crate::volumes::{audited, state_with_volumes};
+
+async fn execute(call: &NomadCall, command: MirrorCommand) -> NomadAnswer {
+    let command = WorkCommand::Volume(VolumeCommand::Mirror(command));
+    call.written(&call.execute(command).await?, json!({}))
+}
+
+/// Enlarges a volume to `?size=` bytes.
+pub(crate) async fn grow(call: &mut NomadCall, name: &str) -> NomadAnswer {
+    let volume = call.key_to_change(name)?;
+    let needed = NomadPermission::on_volume(AccessVerb::Update, VOLUMES, &volume);
+    call.authorize(audited("grow", &volume), needed).await?;
+    state_with_volumes(call).await?;
+    let size_bytes = call.query.number("size")?;
+    let size_bytes = size_bytes.ok_or_else(|| NomadRefusal::bad_request("the parameter `size` is missing"))?;
+    execute(call, MirrorCommand::Grow { volume, size_bytes }).await
+}
+
+/// Has a volume mounted on the node `?to=`, and its services run there.
+pub(crate) async fn place(call: &mut NomadCall, name: &str) -> NomadAnswer {
+    let volume = call.key_to_change(name)?;
+    let to = call.query.get("to").unwrap_or_default().to_owned();
+    let change = AuditedChange::of_cluster("move", &format!("Volume {}/{name} to {to}", volume.namespace));
+    let needed = NomadPermission::on_volume(AccessVerb::Update, VOLUMES, &volume);
+    call.authorize(change, needed).await?;
+    let to = Some(node_named(&*state_with_volumes(call).await?, &to)?.id);
+    execute(call, MirrorCommand::Move { volume, to }).await
+}
+
+/// Ends the move of a volume.
+pub(crate) async fn cancel_move(call: &mut NomadCall, name: &str) -> NomadAnswer {
+    let volume = call.key_to_change(name)?;
+    let needed = NomadPermission::on_volume(AccessVerb::Update, VOLUMES, &volume);
+    call.authorize(audited("cancel", &volume), needed).await?;
+    execute(call, MirrorCommand::Move { volume, to: None }).await
+}
+
+/// Continues with a copy that may lack data: the one on the node `?from=`, or else the newest one that can be reached.
+pub(crate) async fn accept_loss(call: &mut NomadCall, name: &str) -> NomadAnswer {
+    let volume = call.key_to_change(name)?;
+    let needed = NomadPermission::on_volume(AccessVerb::Delete, VOLUMES, &volume);
+    call.authorize(audited("accept-loss", &volume), needed).await?;
+    let state = state_with_volumes(call).await?;
+    let from = call
+        .query
+        .get("from")
+        .map(|node| node_named(&state, node))
+        .transpose()?;
+    let from = from.map(|node| node.id);
+    execute(call, MirrorCommand::AcceptLoss { volume, from }).await
+}
+
+/// Allows the removal of a node, although it has the last copies of volumes of any namespace.
+pub(crate) async fn accept_removal(call: &mut NomadCall, node: &str) -> NomadAnswer {
+    let change = AuditedChange::of_cluster("accept-loss", &format!("Node {node}"));
+    call.authorize(change, NomadPermission::everything()).await?;
+    let node = node_named(&*state_with_volumes(call).await?, node)?.id;
+    execute(call, MirrorCommand::AcceptRemoval(node)).await
+}
+
+async fn ask<T: DeserializeOwned>(call: &NomadCall, node: WorkId, request: Request) -> Option<T> {
+    let response = call.cluster().ask_agent(node, request).await.ok()?;
+    serde_json::from_slice(&read_body(response.into_body(), BODY_BYTES_INLINE_MAX).await.ok()?).ok()
+}
+
+/// Asks the writers of volumes how far their resyncs are.
+pub(crate) async fn add_progress(call: &NomadCall, summaries: &mut [VolumeSummary]) {
+    let resyncs = |volume: &&VolumeSummary| {
+        let mut copies = volume.mirror.iter().flat_map(|mirror| &mirror.copies);
+        copies.any(|copy| copy.state == CopyCondition::Resyncing)
+    };
+    let writers: BTreeSet<WorkId> = summaries.iter().filter(resyncs).map(|volume| volume.node_id).collect();
+    let answers = writers.into_iter().map(async |node| {
+        let request = Request::get("/v1/client/resyncs").body(Body::empty()).ok()?;
+        let answer = tokio::time::timeout(VOLUME_SIZES_WAIT_MAX, ask::<ResyncPercents>(call, node, request));
+        answer.await.ok()?
+    });
+    let progress: ResyncPercents = join_all(answers).await.into_iter().flatten().flatten().collect();
+    let mirrors = summaries.iter_mut().filter_map(|volume| volume.mirror.as_mut());
+    for copy in mirrors.flat_map(|mirror| &mut mirror.copies) {
+        copy.resync_percent = progress.get(&copy.id).copied();
+    }
+}
+
+/// Returns the warnings about a job's mirrored volumes, and refuses it if an image declares a volume beside them. Only a
+/// node can tell that, once it has pulled the image.
+pub(crate) async fn check_job(
+    call: &NomadCall,
+    state: &WorkState,
+    job: &JobDocument,
+) -> Result<Vec<String>, NomadRefusal> {
+    let voters = call.cluster().members().into_iter().filter(|member| member.is_voter);
+    let version = Arc::new(JobVersion {
+        job: job.clone(),
+        ..JobVersion::default()
+    });
+    let mut warnings = state.mirror_warnings(&version, &voters.map(|member| member.id).collect());
+    let answers = state.image_inspections(&version).into_iter().map(async |inspection| {
+        let standby = StandbyGroup {
+            version: Arc::clone(&version),
+            group: inspection.group.clone(),
+        };
+        let folders = async {
+            let body = Body::from(serde_json::to_vec(&standby).ok()?);
+            let request = Request::post("/v1/client/image-volumes").body(body).ok()?;
+            ask::<Vec<String>>(call, inspection.node, request).await
+        };
+        let folders = tokio::time::timeout(IMAGE_VOLUMES_WAIT_MAX, folders).await;
+        (inspection.group, folders.ok().flatten())
+    });
+    for (group, folders) in join_all(answers).await {
+        match folders {
+            Some(folders) if folders.is_empty() => {}
+            Some(folders) => {
+                return Err(NomadRefusal::of_server(
+                    ErrorKind::Invalid,
+                    uncovered_image_volumes(&group, &folders),
+                ));
+            }
+            None => warnings.push(format!(
+                "no node has the image of {group:?} yet; if it declares a volume that no mirrored volume covers, the \
+                 service fails to start, and `revoada job status` names the folder"
+            )),
+        }
+    }
+    Ok(warnings)
+}

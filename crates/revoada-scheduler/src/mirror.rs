@@ -1,0 +1,250 @@
+//! Mirrored volumes: their records, the orders for the nodes that have copies, and the reports of those nodes.
+//!
+//! A mirrored volume has an ordinary [`VolumeRecord`](crate::VolumeRecord) on the node of its writer, so lists, backups and
+//! exports treat it as any other. A [`MirroredVolume`] beside that record has the copies.
+
+use core::net::SocketAddr;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+pub use revoada_mirror::{CopyHeader, CopyId, CopyReport, CopyRole, MirrorRecord, VolumeId};
+use serde::{Deserialize, Serialize};
+
+use crate::{JobVersion, MirrorOptions, NamespacedName, RecordIndexes, VolumeKey, WorkId};
+
+/// The beginning of the engine's name of a mirrored volume. The id of the writer's copy follows.
+pub const MIRROR_ENGINE_PREFIX: &str = "revoada.mirrored.";
+/// The attribute of a node with the public key of its copies, in hexadecimal digits.
+pub const MIRROR_KEY_ATTRIBUTE: &str = "unique.revoada.mirror-key";
+/// The attribute with the space for copies, including the space of those that the node has.
+pub const MIRROR_ROOM_ATTRIBUTE: &str = "unique.revoada.mirror-room-bytes";
+/// The attribute with the reason why a node cannot serve copies.
+pub const MIRROR_PROBLEM_ATTRIBUTE: &str = "unique.revoada.mirror-problem";
+
+/// Returns the engine's name of a mirrored volume on the node with this copy.
+pub fn mirror_engine_name(copy: CopyId) -> String {
+    format!("{MIRROR_ENGINE_PREFIX}{copy}")
+}
+
+/// Returns the copy that an engine's name stands for; none for an ordinary volume.
+pub fn copy_of_engine_name(engine_name: &str) -> Option<CopyId> {
+    engine_name.strip_prefix(MIRROR_ENGINE_PREFIX)?.parse().ok()
+}
+
+/// The record of a mirrored volume.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct MirroredVolume {
+    /// Its namespace and name. A volume that is being deleted may share them with its successor.
+    pub volume: NamespacedName,
+    /// Its indexes.
+    pub indexes: RecordIndexes,
+    /// The options that a job has given it last. `volume grow` may have made it larger.
+    pub options: MirrorOptions,
+    /// The state of the protocol, which changes only by its own methods.
+    pub record: MirrorRecord,
+    /// Every copy that a node may have, also those that the protocol has retired.
+    pub copies: BTreeMap<CopyId, PlacedCopy>,
+    /// The allocations that mount it and may run. They are on one node.
+    pub users: BTreeSet<WorkId>,
+    /// The ordinary volume from which it gets its first data, until that is deleted.
+    pub conversion: Option<VolumeConversion>,
+    /// The move that a user has asked for.
+    pub relocation: Option<MirrorRelocation>,
+    /// The node from which it was moved last, whose copy is the first one to go.
+    pub vacated: Option<WorkId>,
+    /// The time since which the writer is asked to unmount it, so that another copy can take over without a resync.
+    pub handover_since_ns: Option<u64>,
+    /// The findings of its writer.
+    pub findings: WriterFindings,
+    /// The cluster's epoch of recoveries in which the record is known to be current.
+    pub cluster_epoch: u64,
+    /// Its nodes delete their copies. The record ends with the last one.
+    pub is_deleting: bool,
+}
+
+/// The things that only the writer of a volume notices.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct WriterFindings {
+    /// The last periodic comparison has found differences between copies that are in sync.
+    pub copies_differ: bool,
+    /// The kernel has refused to grow the mounted file system, which grows when a task next starts.
+    pub growth_awaits_start: bool,
+    /// The reasons why it cannot connect to other copies.
+    pub unreachable: BTreeMap<CopyId, String>,
+}
+
+/// A copy on a node.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PlacedCopy {
+    /// The node.
+    pub node: WorkId,
+    /// The node's name.
+    pub node_name: String,
+    /// The task of the node.
+    pub duty: CopyDuty,
+    /// The port of its engine; 0 until the node has reported one.
+    pub port: u16,
+    /// The image that the node has reported last. A folder that was emptied gets a new one.
+    pub image: Option<revoada_mirror::ImageId>,
+    /// The error that the node reports.
+    pub problem: Option<String>,
+    /// The error keeps its engine from running.
+    pub is_broken: bool,
+    /// The time since which it has an error, or its node does not answer.
+    pub trouble_since_ns: Option<u64>,
+    /// The time at which an operator has allowed the removal of its node, even if it is the last copy in sync.
+    pub loss_accepted_ns: Option<u64>,
+}
+
+/// The task of a node with a copy.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum CopyDuty {
+    /// It runs an engine for the copy.
+    Serve,
+    /// It keeps the copy unchanged.
+    #[default]
+    Keep,
+    /// It deletes the copy.
+    Delete,
+}
+
+/// The filling of a new mirrored volume from an ordinary one.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct VolumeConversion {
+    /// The ordinary volume, under the name that it has meanwhile.
+    pub original: VolumeKey,
+    /// The allocations that may still write to it.
+    pub former_users: BTreeSet<WorkId>,
+    /// The mirrored volume has all its files.
+    pub is_filled: bool,
+}
+
+/// The move of a mirrored volume to another node.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct MirrorRelocation {
+    /// The node.
+    pub to: WorkId,
+    /// That node has all data of the volume's services, so they stop and start there.
+    pub is_switching: bool,
+}
+
+/// Everything that a node needs for one of its copies.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct CopyOrder {
+    /// The copy.
+    pub copy: CopyId,
+    /// The volume, for a leader that has lost its record.
+    pub label: CopyLabel,
+    /// The node's task.
+    pub duty: CopyDuty,
+    /// The committed state of the protocol.
+    pub record: MirrorRecord,
+    /// The other copies.
+    pub peers: BTreeMap<CopyId, CopyPeer>,
+    /// The node has the volume mounted, whether or not a task uses it.
+    pub should_mount: bool,
+    /// The engine's name of an ordinary volume whose files it has to get before anything uses it.
+    pub fill_from: Option<String>,
+    /// The allocations that may use it.
+    pub users: BTreeSet<WorkId>,
+    /// The groups that would start on the node after a failover. It pulls their images in advance.
+    pub standby: Vec<StandbyGroup>,
+}
+
+/// The name and the options of a volume, which a node stores with each copy.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct CopyLabel {
+    /// Its namespace and name.
+    pub volume: NamespacedName,
+    /// Its options.
+    pub options: MirrorOptions,
+}
+
+/// The engine of another copy.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct CopyPeer {
+    /// The value of its node's [`MIRROR_KEY_ATTRIBUTE`].
+    pub public_key: String,
+    /// Its address; none until it has reported its port.
+    pub address: Option<SocketAddr>,
+}
+
+/// A group of a version of a job.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct StandbyGroup {
+    /// The version.
+    pub version: Arc<JobVersion>,
+    /// The name of the group.
+    pub group: String,
+}
+
+/// All copies on the disk of a node. A node sends it whole whenever it changes.
+pub type MirrorReport = BTreeMap<CopyId, ReportedCopy>;
+
+/// The state of a copy on its node.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ReportedCopy {
+    /// Its volume; none if the node cannot read that.
+    pub label: Option<CopyLabel>,
+    /// The report of its engine, or only its header; none if it has no image.
+    pub report: Option<CopyReport>,
+    /// The port of its engine; 0 if none runs.
+    pub port: u16,
+    /// The reason why the node cannot create, mount or fill it.
+    pub problem: Option<String>,
+    /// Its findings as the writer.
+    pub findings: WriterFindings,
+    /// It has the files of [`CopyOrder::fill_from`].
+    pub is_filled: bool,
+}
+
+/// A change of mirrored volumes.
+#[derive(Debug, Clone)]
+pub enum MirrorCommand {
+    /// Takes the state of a node's copies, and the proposals of its writers.
+    Report {
+        /// The node.
+        node: WorkId,
+        /// Its report.
+        report: Arc<MirrorReport>,
+    },
+    /// Tells a new leader the cluster's epoch, which rises with each `recover --quorum-lost`. Send it before anything else.
+    BeginTerm {
+        /// The epoch.
+        cluster_epoch: u64,
+    },
+    /// Enlarges a volume.
+    Grow {
+        /// The volume.
+        volume: NamespacedName,
+        /// Its new size.
+        size_bytes: u64,
+    },
+    /// Moves a volume and its services to a node.
+    Move {
+        /// The volume.
+        volume: NamespacedName,
+        /// The node; none cancels a move.
+        to: Option<WorkId>,
+    },
+    /// Continues with a copy that may lack acknowledged writes, and sets the others aside.
+    AcceptLoss {
+        /// The volume.
+        volume: NamespacedName,
+        /// The node of that copy; by default the one with the newest state.
+        from: Option<WorkId>,
+    },
+    /// Allows the removal of a node for a while, although it has the last copies in sync.
+    AcceptRemoval(WorkId),
+}

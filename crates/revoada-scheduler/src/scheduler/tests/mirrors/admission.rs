@@ -1,0 +1,83 @@
+//! Jobs that are refused, or warned.
+
+use super::*;
+
+#[test]
+fn a_job_that_could_not_fail_over_is_refused_with_the_remedy() {
+    let mut cluster = MirrorBench::new(2);
+    cluster.bench.send(join(3, machine(3)));
+    cluster.bench.send(WorkCommand::RegisterNode {
+        node: WorkId(4),
+        name: "n4".to_owned(),
+        trusted: false,
+        fingerprint: capable(4),
+    });
+    let with = |changes: Value| merged(database(), &changes);
+    let mut with_path = database();
+    with_path["Tasks"][0]["Config"]["volumes"] = json!(["/srv/db:/srv"]);
+    for (group, reason) in [
+        (
+            service("db", &["data"], "data size=1GiB copies=3"),
+            "only 2 nodes can have one; n3 cannot serve copies; n4 is untrusted",
+        ),
+        (
+            service("db", &["data"], "data size=11GiB"),
+            "n1 has room for only 10.0 GiB",
+        ),
+        (
+            service("db", &["data", "cache"], "data size=1GiB"),
+            "the volume \"cache\", which is not mirrored",
+        ),
+        (with_path, "also writes to \"/srv/db\""),
+        (with(json!({"Count": 2})), "has 2 replicas that would write"),
+    ] {
+        let refusal = cluster.refusal(compose(&[group]));
+        assert!(refusal.contains(reason), "{refusal}");
+    }
+    cluster.run(compose(&[database()]));
+    let scale = WorkCommand::Scale {
+        job: key("shop"),
+        group: "db".to_owned(),
+        count: Some(2),
+        message: String::new(),
+        error: false,
+        author: String::new(),
+    };
+    assert!(cluster.refusal(scale).contains("has 2 replicas that would write"));
+    let global = json!({"Type": "system", "TaskGroups": [service("agent", &["data"], "")]});
+    assert!(cluster.refusal(run("logs", 1, &global)).contains("runs on every node"));
+}
+
+#[test]
+fn each_replica_may_have_a_volume_of_its_own() {
+    let mut cluster = MirrorBench::new(3);
+    let name = "data-${NOMAD_ALLOC_INDEX}";
+    let group = service("db", &[name], &format!("{name} size=1GiB"));
+    cluster.run(compose(&[merged(group, &json!({"Count": 3}))]));
+    assert_eq!(cluster.volumes(), ["data mirrored Active"; 3]);
+    assert_eq!((cluster.hosts().len(), cluster.bench.state.degraded_mirrors()), (3, 0));
+}
+
+#[test]
+fn a_mirrored_volume_needs_a_finished_upgrade() {
+    let refusal = SchedulerBench::new(2).try_send(compose(&[database()])).unwrap_err();
+    assert!(refusal.to_string().contains("upgrade finish"), "{refusal}");
+}
+
+#[test]
+fn a_mirror_that_lowers_availability_gets_a_warning() {
+    let cluster = MirrorBench::new(3);
+    let warnings = |group: Value, voters: u128| {
+        let version = Arc::new(JobVersion {
+            job: JobDocument::parse(job_json("shop", 1, &json!({"TaskGroups": [group]}))).unwrap(),
+            ..JobVersion::default()
+        });
+        let voters = (1..=voters).map(WorkId).collect();
+        cluster.bench.state.mirror_warnings(&version, &voters).concat()
+    };
+    assert_eq!(warnings(database(), 3), "");
+    assert!(warnings(database(), 1).contains("it stops if n1 dies"));
+    assert!(warnings(service("db", &["data"], "data size=1GiB min_copies=2"), 3).contains("needs all its 2 copies"));
+    let pinned = json!({"Constraints": [{"LTarget": "${node.unique.name}", "Operand": "=", "RTarget": "n2"}]});
+    assert!(warnings(merged(database(), &pinned), 3).contains("cannot fail over"));
+}

@@ -1,0 +1,230 @@
+//! Drains, moves, conversions, imports, growth and deletion.
+
+use super::*;
+
+#[test]
+fn a_drain_moves_all_users_of_a_volume_without_a_resync() {
+    let mut cluster = MirrorBench::new(3);
+    cluster.run(compose(&[database(), service("backup", &["data"], "data size=1GiB")]));
+    let (writer, standby, before) = (cluster.writer(), cluster.standby(), cluster.in_sync());
+    assert_eq!(cluster.hosts(), [writer; 2]);
+    cluster.are_resyncs_held = true;
+    cluster.run(drain(writer, 3_600));
+    assert_eq!((cluster.hosts(), cluster.writer()), (vec![standby; 2], standby));
+    assert_eq!(cluster.in_sync(), before);
+}
+
+#[test]
+fn a_drain_waits_for_a_resync() {
+    let mut cluster = MirrorBench::new(2);
+    cluster.are_resyncs_held = true;
+    cluster.run(compose(&[database()]));
+    let writer = cluster.writer();
+    cluster.run(drain(writer, 3_600));
+    assert_eq!(cluster.hosts(), [writer]);
+    cluster.are_resyncs_held = false;
+    cluster.converge();
+    assert!(cluster.hosts() == [cluster.writer()] && cluster.writer() != writer);
+}
+
+#[test]
+fn the_volumes_of_one_service_share_their_nodes_and_move_together() {
+    let mut cluster = MirrorBench::new(5);
+    cluster.run(compose(&[service(
+        "db",
+        &["data", "log"],
+        "data size=1GiB; log size=2GiB",
+    )]));
+    let (writer, standby) = (cluster.writer(), cluster.standby());
+    let counts = |cluster: &MirrorBench, nodes: [WorkId; 3]| {
+        nodes.map(|node| cluster.disks.get(&node).map_or(0, MirrorReport::len))
+    };
+    let to = (1..=5)
+        .map(WorkId)
+        .find(|node| ![writer, standby].contains(node))
+        .unwrap();
+    assert_eq!(counts(&cluster, [writer, standby, to]), [2, 2, 0]);
+
+    cluster.are_resyncs_held = true;
+    let (volume, destination) = (key("data"), Some(to));
+    cluster.run(command(MirrorCommand::Move {
+        volume,
+        to: destination,
+    }));
+    assert_eq!(cluster.hosts(), [writer], "it runs during the copy");
+    cluster.are_resyncs_held = false;
+    cluster.converge();
+    assert_eq!(
+        (cluster.hosts(), counts(&cluster, [writer, standby, to])),
+        (vec![to], [0, 2, 2])
+    );
+}
+
+#[test]
+fn copies_go_to_different_zones() {
+    let mut cluster = MirrorBench::new(0);
+    for number in 1..=6 {
+        let mut machine = capable(number);
+        let zone = if number == 3 { "b" } else { "a" };
+        machine.meta.insert("zone".to_owned(), zone.to_owned());
+        cluster.bench.send(join(number, machine));
+    }
+    cluster.run(compose(&[database()]));
+    assert!(cluster.in_sync().contains(&WorkId(3)));
+}
+
+/// Returns a cluster whose database has an ordinary volume, and its node.
+fn with_ordinary_volume() -> (MirrorBench, WorkId) {
+    let mut cluster = MirrorBench::new(3);
+    cluster.bench.send(compose(&[service("db", &["data"], "")]));
+    let (node, users) = (cluster.hosts()[0], cluster.bench.live());
+    cluster.report_ordinary(node, "data", &users);
+    cluster.converge();
+    (cluster, node)
+}
+
+#[test]
+fn an_ordinary_volume_is_deleted_only_when_all_copies_have_its_files() {
+    let (mut cluster, node) = with_ordinary_volume();
+    cluster.bench.send(compose(&[database()]));
+    cluster.bench.obey();
+    let order = cluster.bench.state.assignment(node).mirrors[0].clone();
+    assert_eq!(order.fill_from, Some(engine_volume_name(node, "default", "data")));
+
+    cluster.are_resyncs_held = true;
+    cluster.converge();
+    assert_eq!(cluster.volumes(), ["data mirrored Active", "data.unmirrored Released"]);
+    cluster.are_resyncs_held = false;
+    cluster.converge();
+    assert_eq!(cluster.volumes(), ["data mirrored Active", "data.unmirrored Deleting"]);
+
+    let standby = cluster.standby();
+    cluster.power_off(node);
+    assert_eq!(cluster.hosts(), [standby], "no claim holds it");
+}
+
+#[test]
+fn an_unfinished_conversion_is_undone_when_no_job_asks_for_it() {
+    let (mut cluster, node) = with_ordinary_volume();
+    cluster.bench.send(compose(&[database()]));
+    cluster.bench.obey();
+    assert_eq!(cluster.volumes().len(), 2);
+    cluster.run(compose(&[service("db", &["data"], "")]));
+    assert_eq!(
+        (cluster.volumes(), cluster.hosts()),
+        (vec!["data Active".to_owned()], vec![node])
+    );
+    assert_eq!(cluster.bench.state.all::<MirroredVolume>().len(), 0);
+}
+
+#[test]
+fn a_volume_stays_mirrored_for_a_version_that_does_not_ask_for_it() {
+    let mut cluster = MirrorBench::with_database(3);
+    cluster.run(compose(&[service("db", &["data"], "")]));
+    let standby = cluster.standby();
+    cluster.power_off(cluster.writer());
+    assert_eq!(cluster.hosts(), [standby]);
+}
+
+#[test]
+fn an_import_replaces_the_copies_unless_its_files_do_not_fit() {
+    let mut cluster = MirrorBench::with_database(3);
+    let import = |cluster: &mut MirrorBench, bytes: u64| {
+        let volume = cluster
+            .bench
+            .state
+            .find_volume("default", "data", None)
+            .unwrap()
+            .key
+            .clone();
+        cluster.run(WorkCommand::Transfer(TransferCommand::Import {
+            volume,
+            may_replace: true,
+            author: String::new(),
+        }));
+        assert_eq!(cluster.hosts(), []);
+        let transfer = cluster.bench.state.active_transfers(&key("data")).next().unwrap().id;
+        cluster.run(WorkCommand::Transfer(TransferCommand::BeginCopy(transfer)));
+        let target = &cluster.bench.state.get::<VolumeTransfer>(&transfer).unwrap().target;
+        let finish = TransferCommand::Finish {
+            transfer,
+            engine_name: target.engine_name.clone(),
+            filled: FilledVolume {
+                files: 1,
+                bytes,
+                ..FilledVolume::default()
+            },
+        };
+        cluster.run(WorkCommand::Transfer(finish));
+        cluster
+            .bench
+            .state
+            .get::<VolumeTransfer>(&transfer)
+            .unwrap()
+            .failure
+            .clone()
+    };
+    let old = cluster.mirror().record.id;
+    assert!(import(&mut cluster, GIB).contains("does not fit"));
+    assert_eq!((cluster.mirror().record.id, cluster.hosts().len()), (old, 1));
+    assert_eq!(import(&mut cluster, 100), "");
+    assert_ne!(cluster.mirror().record.id, old);
+    assert_eq!((cluster.in_sync().len(), cluster.hosts().len()), (2, 1));
+    assert_eq!(cluster.disks.values().map(BTreeMap::len).sum::<usize>(), 2);
+}
+
+#[test]
+fn a_volume_grows_while_its_service_runs_and_never_shrinks() {
+    let mut cluster = MirrorBench::with_database(2);
+    let allocation = cluster.bench.live()[0].id;
+    let grow = |size_bytes| {
+        let volume = key("data");
+        command(MirrorCommand::Grow { volume, size_bytes })
+    };
+    cluster.run(compose(&[service("db", &["data"], "data size=2GiB")]));
+    cluster.run(grow(3 * GIB));
+    cluster.run(compose(&[service("db", &["data"], "data size=2GiB")]));
+    assert_eq!(
+        (cluster.mirror().record.size_bytes, cluster.bench.live()[0].id),
+        (3 * GIB, allocation)
+    );
+    assert!(cluster.refusal(grow(2 * GIB)).contains("cannot shrink"));
+    assert!(cluster.refusal(compose(&[database()])).contains("cannot shrink"));
+    assert!(
+        cluster
+            .refusal(grow(11 * GIB))
+            .ends_with("has room for only 7.0 GiB more")
+    );
+}
+
+#[test]
+fn only_a_deletion_deletes_copies() {
+    let mut cluster = MirrorBench::with_database(3);
+    let copies = |cluster: &MirrorBench| cluster.disks.values().map(BTreeMap::len).sum::<usize>();
+    let standby = cluster.standby();
+    cluster.run(stop("shop", true));
+    cluster.run(WorkCommand::ReleaseData {
+        job: key("shop"),
+        group: None,
+        node: None,
+    });
+    assert_eq!(
+        (copies(&cluster), cluster.volumes()),
+        (2, vec!["data mirrored Active".to_owned()])
+    );
+    cluster.power_off(standby);
+    let volume = cluster
+        .bench
+        .state
+        .find_volume("default", "data", None)
+        .unwrap()
+        .key
+        .clone();
+    cluster.run(WorkCommand::Volume(VolumeCommand::Delete(volume)));
+    assert_eq!((copies(&cluster), cluster.volumes().len()), (1, 0));
+    cluster.power_on(standby);
+    assert_eq!(
+        (copies(&cluster), cluster.bench.state.all::<MirroredVolume>().len()),
+        (0, 0)
+    );
+}
