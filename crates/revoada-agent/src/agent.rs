@@ -151,6 +151,7 @@ impl NodeAgent {
             let (folder, views) = (&shared.settings.folder, shared.network.subscribe());
             network_view::keep(folder, view, views, &shared.detached).await;
         }));
+        driver_detection::check_tun(&agent.shared).await;
         let (detected, first) = tokio::sync::oneshot::channel();
         agent.spawn(Box::pin(driver_detection::run(Arc::clone(&agent.shared), detected)));
         let shared = Arc::clone(&agent.shared);

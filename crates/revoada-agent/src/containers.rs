@@ -175,9 +175,12 @@ impl ContainerDrivers {
         answer.err().map(|error| error.message).or_else(|| has_hung.then(late))
     }
 
-    /// Returns true if an engine has answered that runs as root.
+    /// Returns true if the engine runs as root. Until it has answered, its record counts. It blocks.
     pub fn has_root_engine(&self) -> bool {
-        self.engine.get().is_some_and(|engine| !engine.is_rootless)
+        match self.engine.get() {
+            Some(engine) => !engine.is_rootless,
+            None => EngineClient::recorded(&self.settings.folder).is_some_and(|engine| !engine.is_rootless),
+        }
     }
 
     /// Returns true if this agent has had containers, in an engine that has not answered since its start.

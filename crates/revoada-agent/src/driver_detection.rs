@@ -39,6 +39,16 @@ async fn isolation_works(settings: &AgentSettings) -> bool {
         && matches!(tokio::time::timeout(PROBE_TIME_MAX, probe.status()).await, Ok(Ok(status)) if status.success())
 }
 
+/// Notes in an agent's fingerprint whether its holders can create TUN devices. Call it before the first heartbeat, because the
+/// leader takes the gateway address from a node without them.
+pub(crate) async fn check_tun(agent: &AgentShared) {
+    let containers = Arc::clone(&agent.containers);
+    let has_tun = task::blocking(move || tun_detection::has_tun(containers.has_root_engine())).await;
+    let (name, value) = (NodeFingerprint::TUN.to_owned(), has_tun.to_string());
+    let fingerprint = &agent.fingerprint;
+    fingerprint.send_if_modified(|fingerprint| fingerprint.attributes.insert(name, value.clone()) != Some(value));
+}
+
 /// Adds these drivers to an agent's fingerprint, and keeps that of the engine current. Drops `detected` after the
 /// first round.
 pub(crate) async fn run(agent: Arc<AgentShared>, detected: oneshot::Sender<()>) {
@@ -51,12 +61,9 @@ pub(crate) async fn run(agent: Arc<AgentShared>, detected: oneshot::Sender<()>) 
     };
     let check_engine = || async {
         let engine = Box::pin(agent.containers.fingerprint()).await;
-        let engine_is_root = agent.containers.has_root_engine();
-        let has_tun = task::blocking(move || tun_detection::has_tun(engine_is_root)).await;
+        check_tun(&agent).await;
         agent.fingerprint.send_if_modified(|fingerprint| {
             let before = fingerprint.clone();
-            let attributes = &mut fingerprint.attributes;
-            attributes.insert(NodeFingerprint::TUN.to_owned(), has_tun.to_string());
             fingerprint
                 .drivers
                 .retain(|name, _| !matches!(name.as_str(), "docker" | "podman"));

@@ -219,8 +219,13 @@ impl GroupNetwork for SharedNetwork {
             Some(AppliedNetwork::OfJob(Some((_, names)))) => names.clone(),
             _ => String::new(),
         };
-        let folder = containers::task_files(task);
-        blocking(move || task_files::write(&folder, &hosts, &names, &status).map_err(unwritable)).await
+        let (folder, runtime) = (containers::task_files(task), of.runtime.clone());
+        blocking(move || {
+            let mut files = vec![task_files::write_hosts(&folder, &hosts, &names).map_err(unwritable)?];
+            files.extend(task_files::provide_resolver(&runtime, &status).map_err(unwritable)?);
+            Ok(files)
+        })
+        .await
     }
 
     async fn keep(&self, of: &AllocationContext, listening: &watch::Sender<Vec<u16>>) {
@@ -258,6 +263,7 @@ impl SharedNetwork {
         if self.socket.exists() {
             self.remove_members(engine, &task.of).await?;
         }
+        drop(tokio::fs::remove_file(task.of.runtime.join(task_files::RESOLVER_FILE)).await);
         let (own_engine, own_task) = (Arc::clone(engine), task.clone());
         let command = blocking(move || holder_command(&own_engine, &own_task)).await?;
         if !engine.is_podman && images::inspect(engine, EMPTY_IMAGE).await?.is_none() {

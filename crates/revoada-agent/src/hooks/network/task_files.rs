@@ -17,8 +17,8 @@ use crate::driver::{NetworkFile, TaskSetupError};
 const HOSTS_FILE: &str = "hosts";
 /// The name of the file with the lines of that which never change.
 const FIXED_HOSTS_FILE: &str = "hosts.fixed";
-/// The name of its resolver's file.
-const RESOLVER_FILE: &str = "resolv.conf";
+/// The name of the resolver's file, among the agent's files about the allocation.
+pub(super) const RESOLVER_FILE: &str = "resolv.conf";
 /// The line of a hosts file after which the groups' names stand. They win over the machine's names, which podman copies.
 const MARK: &str = "# The groups of the job, and the engine's own names\n";
 
@@ -64,23 +64,37 @@ fn with_names(fixed: &str, names: &str) -> String {
     fixed.replacen(MARK, &format!("{MARK}{names}"), 1)
 }
 
-/// Writes the files for one start of a task. It has the engine's resolvers unless its holder answers DNS. It blocks.
-pub(super) fn write(folder: &Path, hosts: &str, names: &str, status: &HolderStatus) -> io::Result<Vec<NetworkFile>> {
-    containers::write_private(&folder.join(FIXED_HOSTS_FILE), hosts)?;
-    let create = |name: &str, target: &'static str, text: &str| {
-        let source = folder.join(name);
-        // A new file, because the task's last run may have changed the old one's mode.
-        drop(std::fs::remove_file(&source));
-        std::fs::write(&source, text)?;
-        std::fs::set_permissions(&source, Permissions::from_mode(0o644))?;
-        io::Result::Ok(NetworkFile { source, target })
+/// Creates a file that every user reads. It is a new one, because a task may have changed the old one's mode.
+fn create(path: &Path, text: &str) -> io::Result<()> {
+    let staged = path.with_extension("new");
+    std::fs::write(&staged, text)?;
+    std::fs::set_permissions(&staged, Permissions::from_mode(0o644))?;
+    std::fs::rename(staged, path)
+}
+
+/// Writes the hosts file for one start of a task. It blocks.
+pub(super) fn write_hosts(folder: &Path, fixed: &str, names: &str) -> io::Result<NetworkFile> {
+    containers::write_private(&folder.join(FIXED_HOSTS_FILE), fixed)?;
+    let (source, target) = (folder.join(HOSTS_FILE), "/etc/hosts");
+    create(&source, &with_names(fixed, names))?;
+    Ok(NetworkFile { source, target })
+}
+
+/// Returns the resolver's file in an allocation's runtime folder; none if its holder has no name server. It blocks.
+///
+/// All tasks share the file for the life of the holder, as under Docker. A VPN container rewrites it for the others.
+pub(super) fn provide_resolver(runtime: &Path, status: &HolderStatus) -> io::Result<Option<NetworkFile>> {
+    let Some(settings) = &status.settings else {
+        return Ok(None);
     };
-    let mut files = vec![create(HOSTS_FILE, "/etc/hosts", &with_names(hosts, names))?];
-    if let Some(settings) = &status.settings {
-        let text = resolver_file::for_task(&status.resolv_conf, &settings.search_domains);
-        files.push(create(RESOLVER_FILE, RESOLV_CONF, &text)?);
+    let (source, target) = (runtime.join(RESOLVER_FILE), RESOLV_CONF);
+    if !source.exists() {
+        create(
+            &source,
+            &resolver_file::for_task(&status.resolv_conf, &settings.search_domains),
+        )?;
     }
-    Ok(files)
+    Ok(Some(NetworkFile { source, target }))
 }
 
 /// Writes the groups' names into the hosts files of all tasks. The files are mounted, so they are changed in place.
@@ -104,6 +118,23 @@ pub(super) fn write_names(folder: &Path, names: &str) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_task_gets_the_resolver_file_that_another_has_rewritten() {
+        let runtime = tempfile::tempdir().unwrap();
+        let status = HolderStatus {
+            settings: Some(Default::default()),
+            ..HolderStatus::default()
+        };
+        let provided = || provide_resolver(runtime.path(), &status).unwrap().unwrap().source;
+        assert!(
+            std::fs::read_to_string(provided())
+                .unwrap()
+                .starts_with("nameserver 127.0.0.11\n")
+        );
+        std::fs::write(provided(), "nameserver 127.0.0.1\n").unwrap();
+        assert_eq!(std::fs::read_to_string(provided()).unwrap(), "nameserver 127.0.0.1\n");
+    }
 
     #[test]
     fn the_host_name_has_only_the_address_of_the_allocation() {
