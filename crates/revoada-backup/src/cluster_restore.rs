@@ -90,6 +90,7 @@ fn match_nodes(records: &[&VolumeRecord], nodes: &[&WorkNode]) -> BTreeMap<WorkI
     for record in records {
         let load = |node: &&&WorkNode| {
             (
+                node.witness,
                 node.cordoned || node.ineligible,
                 matched.values().filter(|to| **to == node.id).count(),
             )

@@ -37,7 +37,7 @@ pub(crate) fn possible_nodes(state: &WorkState) -> Vec<&WorkNode> {
     let mut nodes: Vec<_> = nodes
         .filter(|node| node.trusted && !node.purged && node.status == WorkNodeStatus::Ready && has_engine(node))
         .collect();
-    nodes.sort_by_key(|node| (node.cordoned || node.ineligible, &node.name));
+    nodes.sort_by_key(|node| (node.witness, node.cordoned || node.ineligible, &node.name));
     nodes
 }
 

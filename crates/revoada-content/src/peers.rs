@@ -29,6 +29,18 @@ pub trait ContentPeers: Send + Sync {
         false
     }
 
+    /// Returns true if a member is the witness of a pair. It gets no copies, but those that it has still count.
+    fn is_witness(&self, _node: &NodeId) -> bool {
+        false
+    }
+
+    /// Returns the members that get copies.
+    fn keepers(&self) -> Vec<NodeId> {
+        let mut members = self.members();
+        members.retain(|node| !self.is_witness(node));
+        members
+    }
+
     /// Returns the name of a node, for messages.
     fn name(&self, node: &NodeId) -> String;
 

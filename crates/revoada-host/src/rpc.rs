@@ -54,6 +54,9 @@ pub(crate) struct MemberRoster {
     directory: Arc<StoredDirectory>,
     initial: Vec<(NodeId, String)>,
     pub view: watch::Receiver<GossipView>,
+    /// Names the declared witness.
+    #[cfg(feature = "jobs")]
+    pub witness: Box<dyn Fn() -> Option<String> + Send + Sync>,
 }
 
 impl MemberRoster {
@@ -73,6 +76,8 @@ impl MemberRoster {
             directory,
             initial: initial.map(|(id, initial)| (*id, initial.name.clone())).collect(),
             view,
+            #[cfg(feature = "jobs")]
+            witness: Box::new(member.witness()),
         }
     }
 }

@@ -8,4 +8,9 @@ pub trait WorkRoster: NodeRoster {
     fn members(&self) -> Vec<revoada_nomad::JobsMember> {
         Vec::new()
     }
+
+    /// Returns the name of the declared witness, which may not have joined yet.
+    fn witness(&self) -> Option<String> {
+        None
+    }
 }

@@ -101,6 +101,11 @@ impl PodComponents {
                 program.stop();
             }
         }
+        if is_witness_without_pods(host) {
+            let why = "this node is the witness, so its machine runs no Pods";
+            host.conditions.set_state(KUBELET, ProgramState::Unused, why);
+            return;
+        }
         let Some(runtime) = runtime(&host.place) else {
             miss_runtime(host);
             return;
@@ -210,6 +215,15 @@ fn report_dns(host: &KubernetesHost, has_dns: bool) {
     host.conditions.set_state(COREDNS, ProgramState::Unused, why);
 }
 
+fn has_run_kubelet(host: &KubernetesHost) -> bool {
+    host.folder.join(format!("{KUBELET}.pid")).exists()
+}
+
+/// Returns true if this node has been the witness from its start. One that became it later keeps its Pods.
+fn is_witness_without_pods(host: &KubernetesHost) -> bool {
+    host.cluster_file.declaration().witness() == Some(host.place.name.as_str()) && !has_run_kubelet(host)
+}
+
 /// Reports a missing container runtime: as a failure on a machine that has run Pods, and as normal on one that never
 /// has.
 fn miss_runtime(host: &KubernetesHost) {
@@ -218,7 +232,7 @@ fn miss_runtime(host: &KubernetesHost) {
     }
     let missing = format!("there is no container runtime at {CONTAINERD}");
     let other = "set kubernetes.runtime to its socket in this node's configuration";
-    if host.folder.join(format!("{KUBELET}.pid")).exists() {
+    if has_run_kubelet(host) {
         let why = format!("{missing}: start it (`systemctl start containerd`), or {other}");
         host.conditions.fails(KUBELET, &why);
     } else {

@@ -169,7 +169,9 @@ impl<R: Runtime> OpenedMember<R> {
         let peers = PeerLinks::new(transport, self.book);
         let consensus = self.opened.start(peers.clone()).await?;
         *self.gate.consensus.write() = Some(consensus.clone());
+        let declared = DeclarationInForce::new(self.cluster_file.clone(), self.gate.directory.clone());
         Ok(ClusterMember {
+            declared: Arc::new(declared),
             name: self.name,
             address: self.address,
             remembered: self.remembered,
@@ -212,6 +214,7 @@ pub struct ClusterMember<R: Runtime = Tokio> {
     consensus: Consensus<R>,
     positions: Arc<PeerPositions<R>>,
     gate: Arc<NodeGate<R>>,
+    declared: Arc<DeclarationInForce>,
 }
 
 /// Services that a member gets from its host.
@@ -307,6 +310,12 @@ impl<R: Runtime> ClusterMember<R> {
         &self.gate.untrusted
     }
 
+    /// Returns a function that names the witness of the declaration in force, if that has one.
+    pub fn witness(&self) -> impl Fn() -> Option<String> + use<R> {
+        let (declared, consensus) = (self.declared.clone(), self.consensus.clone());
+        move || declared.get(&consensus).witness().map(str::to_owned)
+    }
+
     /// Creates its admin port, its handlers, and its tasks.
     pub fn work(&self, dependencies: MemberDependencies<R>) -> WorkingMember<R> {
         let declaration = self.cluster_file.declaration();
@@ -317,10 +326,7 @@ impl<R: Runtime> ClusterMember<R> {
             seen: driver::itself(self.address.get(), &dependencies.facts, (self.clock_ms)()),
             address: self.address.clone(),
             key: self.key.clone(),
-            declared: Arc::new(DeclarationInForce::new(
-                self.cluster_file.clone(),
-                self.gate.directory.clone(),
-            )),
+            declared: self.declared.clone(),
             cluster_file: self.cluster_file.clone(),
             consensus: self.consensus.clone(),
             view: dependencies.view.clone(),

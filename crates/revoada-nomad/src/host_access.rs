@@ -184,6 +184,7 @@ fn started_by(state: &WorkState, command: &WorkCommand) -> Vec<StartedJob> {
         | WorkCommand::Drain { .. }
         | WorkCommand::SetEligible { .. }
         | WorkCommand::Cordon { .. }
+        | WorkCommand::SetWitness(_)
         | WorkCommand::EvaluateNode(_)
         | WorkCommand::PurgeNode(_) => Vec::new(),
     }

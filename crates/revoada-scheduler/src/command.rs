@@ -180,6 +180,8 @@ pub enum WorkCommand {
         /// It is out of service.
         cordoned: bool,
     },
+    /// Follows the declaration: the node of this name is the witness, also if it registers later.
+    SetWitness(Option<String>),
     /// Runs the scheduler for the jobs on a node, and for system jobs.
     EvaluateNode(WorkId),
     /// Marks a node as down, and forgets it once it has no exclusive allocation that may run.

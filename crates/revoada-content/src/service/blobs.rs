@@ -149,7 +149,7 @@ impl ContentService {
 
     /// Returns the number of copies that each blob should have.
     pub(super) fn copies_wanted(&self) -> usize {
-        self.peers().members().len().min(COPIES)
+        self.peers().keepers().len().clamp(1, COPIES)
     }
 
     /// Copies a blob from `sources` until it has enough `holders`: to the `preferred` nodes first, then to the best others.

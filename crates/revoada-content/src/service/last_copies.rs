@@ -43,7 +43,7 @@ impl ContentService {
         if staying.is_empty() {
             return Ok(count);
         }
-        staying.retain(|node| peers.is_alive(node) && !peers.is_leaving(node));
+        staying.retain(|node| peers.is_alive(node) && !peers.is_leaving(node) && !peers.is_witness(node));
         let has_no_target = staying.is_empty();
         loop {
             let entries = reader.range(page_of(keys::blobs(), after, RECORDS_PAGE)).await?;

@@ -18,7 +18,7 @@ pub fn next_holder(
     tried: &[NodeId],
 ) -> Option<NodeId> {
     let zones: Vec<String> = has.iter().map(|node| peers.zone(node)).collect();
-    let members = peers.members().into_iter();
+    let members = peers.keepers().into_iter();
     let candidates = members.filter(|node| !has.contains(node) && !tried.contains(node));
     candidates.max_by_key(|node| {
         (
@@ -43,7 +43,7 @@ pub struct LivingZones {
 
 impl LivingZones {
     pub fn of(peers: &dyn ContentPeers) -> Self {
-        let members = peers.members().into_iter();
+        let members = peers.keepers().into_iter();
         let staying = members.filter(|node| peers.is_alive(node) && !peers.is_leaving(node));
         let mut of_nodes: BTreeMap<_, _> = staying.map(|node| (node, peers.zone(&node))).collect();
         of_nodes.retain(|_, zone| !zone.is_empty());

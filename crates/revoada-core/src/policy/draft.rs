@@ -55,7 +55,27 @@ impl<'a> PlanDraft<'a> {
         if self.roles.members().next().is_some() {
             self.take_shape();
         }
+        if self.steps.is_empty() {
+            self.relieve_witness();
+        }
         self.into_plan()
+    }
+
+    /// Makes a witness hand leadership over, because its machine is small or far away. That is the last thing to do: it leads
+    /// correctly meanwhile, and for as long as no other voter is ready.
+    fn relieve_witness(&mut self) {
+        let leader = self.observed.leader;
+        if self.intent.topology.witness() != Some(self.name(&leader)) {
+            return;
+        }
+        let ready = self.roles.members().filter(|record| {
+            let votes = record.is_voter() && self.observed.voters.contains(&record.id);
+            let stays = record.quarantined.is_none() && !record.leaving && record.wish.is_none();
+            record.id != leader && votes && stays && self.is_alive(&record.id) && self.has_caught_up(&record.id)
+        });
+        let successor = ready.min_by_key(|record| (record.drained, self.lag(&record.id), &record.name));
+        let step = successor.map(|record| PlanStep::TransferLeader { to: record.id });
+        self.steps.extend(step);
     }
 
     pub(super) fn into_plan(self) -> RolePlan {

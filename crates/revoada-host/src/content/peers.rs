@@ -33,6 +33,8 @@ pub(super) struct MemberPeers {
     view: watch::Receiver<GossipView>,
     /// The zone of this node, which its view of the others lacks.
     own_zone: String,
+    /// Names the declared witness.
+    witness: Box<dyn Fn() -> Option<String> + Send + Sync>,
     /// The time until which the view may lack or suspect members that are alive.
     warm_at: Instant,
 }
@@ -45,6 +47,7 @@ impl MemberPeers {
             book: member.book().clone(),
             view,
             own_zone: own_zone.to_owned(),
+            witness: Box::new(member.witness()),
             warm_at: Instant::now() + warm_up,
         }
     }
@@ -100,6 +103,10 @@ impl ContentPeers for MemberPeers {
     fn is_leaving(&self, node: &NodeId) -> bool {
         self.consensus
             .read(|state| state.roles().get(node).is_some_and(|record| record.leaving))
+    }
+
+    fn is_witness(&self, node: &NodeId) -> bool {
+        (self.witness)().is_some_and(|witness| witness == self.name(node))
     }
 
     fn name(&self, node: &NodeId) -> String {

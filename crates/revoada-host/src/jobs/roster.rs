@@ -31,6 +31,10 @@ impl WorkRoster for MemberRoster {
         };
         self.trusted().into_iter().filter_map(describe).collect()
     }
+
+    fn witness(&self) -> Option<String> {
+        (self.witness)()
+    }
 }
 
 /// The members, as an untrusted node knows them. It knows no other untrusted node.

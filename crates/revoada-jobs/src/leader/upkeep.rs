@@ -166,7 +166,7 @@ impl LeaderUpkeep {
         }
     }
 
-    /// Drains the nodes that are out of service, and forgets those that were removed.
+    /// Marks the witness, drains the nodes that are out of service, and forgets those that were removed.
     fn follow_members(&mut self, state: &WorkState, commands: &mut Vec<WorkCommand>) {
         let roster = &self.term.roster;
         let keys = roster
@@ -174,6 +174,10 @@ impl LeaderUpkeep {
             .into_iter()
             .map(|key| (WorkId::of_bytes(key.as_bytes()), key));
         let keys: BTreeMap<_, _> = keys.collect();
+        let witness = roster.witness();
+        if !state.has_witness(witness.as_deref()) {
+            commands.push(WorkCommand::SetWitness(witness));
+        }
         for node in state.all::<WorkNode>() {
             // An initial member sends heartbeats before the log lists it.
             let key = keys.get(&node.id).copied().or_else(|| self.term.key_of(node.id));

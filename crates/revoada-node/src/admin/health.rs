@@ -136,8 +136,10 @@ impl<R: Runtime> NodeAdmin<R> {
 /// Returns a failed check if the declared witness is no member.
 fn missing_witness(witness: Option<&str>, nodes: &[NodeStatus]) -> Option<HealthCheck> {
     let witness = witness.filter(|witness| nodes.iter().all(|node| node.name != *witness))?;
-    let detail =
-        format!("the declared witness {witness} is not a member: change topology.witness with `revoada apply`");
+    let detail = format!(
+        "the declared witness {witness} is not a member: let it join with a token of `revoada join-token create --witness`, \
+         or change topology.witness with `revoada apply`"
+    );
     Some(wrong("witness", detail))
 }
 

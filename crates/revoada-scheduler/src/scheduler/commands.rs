@@ -95,6 +95,7 @@ impl WorkState {
                 mark_eligible,
             } => return self.drain(node, drain, mark_eligible),
             WorkCommand::Cordon { node, cordoned } => return self.cordon(node, cordoned),
+            WorkCommand::SetWitness(name) => self.set_witness(name),
             WorkCommand::EvaluateNode(node) => return self.evaluate_node(node),
             WorkCommand::RegisterNode {
                 node,

@@ -125,6 +125,8 @@ pub(crate) struct SchedulerMemory {
     pub(super) service_readers: OrdSet<NamespacedName>,
     /// The routes that each owner of a [`crate::RouteRecord`] asks for.
     pub(super) routes: OrdMap<revoada_routes::RouteOwner, Arc<revoada_routes::RouteSet>>,
+    /// The name of the declared witness.
+    pub(super) witness: Option<String>,
     pub(super) draining: OrdSet<WorkId>,
     /// The draining nodes whose allocations have changed.
     pub(super) marked_drains: OrdSet<WorkId>,

@@ -45,6 +45,7 @@ mod version_ranges;
 mod volume_placement;
 mod volume_reports;
 mod volumes;
+mod witness;
 
 #[cfg(test)]
 mod tests;

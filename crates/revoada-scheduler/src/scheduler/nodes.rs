@@ -121,6 +121,7 @@ impl WorkState {
         self.write_node(WorkNode {
             name: bounded_text(name, limits::REPORTED_TEXT_BYTES_MAX),
             trusted,
+            witness: node.witness || self.is_witness(name),
             fingerprint: bounded_fingerprint(fingerprint),
             ..node
         });
@@ -237,8 +238,10 @@ impl WorkState {
 
     pub(super) fn set_eligible(&mut self, id: WorkId, eligible: bool) -> Result<(), WorkRefused> {
         let mut node = self.node_for(id)?;
-        if eligible && (node.drain.is_some() || node.cordoned) {
-            let condition = if node.cordoned {
+        if eligible && (node.drain.is_some() || node.cordoned || node.witness) {
+            let condition = if node.witness {
+                "it is the witness"
+            } else if node.cordoned {
                 "the cluster has marked it out of service"
             } else {
                 "it is draining"

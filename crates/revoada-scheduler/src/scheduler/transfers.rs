@@ -311,6 +311,8 @@ impl WorkState {
             format!("the volume {name:?} is already on {node_name}")
         } else if record.missing {
             format!("the engine of {} does not have the volume {name:?}", record.node_name)
+        } else if node.witness {
+            format!("the node {node_name} is the witness, which holds no volumes")
         } else if !node.is_eligible() {
             format!("the node {node_name} is draining or ineligible")
         } else if let Some((claim, path)) = beside {

@@ -19,5 +19,6 @@ mod switching;
 mod transfers;
 pub mod untrusted;
 mod volumes;
+mod witness;
 
 pub use rig::{JobsRig, raw_job};

@@ -118,27 +118,7 @@ impl JobsRig {
 
     /// Calls Nomad's API on a node's control socket.
     pub fn call(&self, node: usize, method: &str, path: &str, body: &Value) -> Result<Value, String> {
-        let exchange = || {
-            let mut socket = UnixStream::connect(self.cluster.nodes[node].config.control_socket())?;
-            socket.set_read_timeout(Some(PATIENCE))?;
-            let body = if body.is_null() {
-                String::new()
-            } else {
-                body.to_string()
-            };
-            let request = format!(
-                "{method} /v1/nomad{path} HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}",
-                body.len()
-            );
-            socket.write_all(request.as_bytes())?;
-            let mut answer = String::new();
-            socket.read_to_string(&mut answer).map(|_| answer)
-        };
-        let answer = exchange().map_err(|error| error.to_string())?;
-        match answer.split_once("\r\n\r\n") {
-            Some((head, body)) if head.contains(" 200 ") => Ok(serde_json::from_str(body).unwrap_or(json!(body))),
-            _ => Err(answer),
-        }
+        call_nomad(&self.cluster.nodes[node].config.control_socket(), method, path, body)
     }
 
     /// As [`Self::call`], until it succeeds: an election may come between.
@@ -264,5 +244,30 @@ impl Drop for JobsRig {
                 eprintln!("tasks of {} are left behind: {error}", node.name());
             }
         }
+    }
+}
+
+/// Calls Nomad's API on a control socket.
+pub fn call_nomad(control: &std::path::Path, method: &str, path: &str, body: &Value) -> Result<Value, String> {
+    let exchange = || {
+        let mut socket = UnixStream::connect(control)?;
+        socket.set_read_timeout(Some(PATIENCE))?;
+        let body = if body.is_null() {
+            String::new()
+        } else {
+            body.to_string()
+        };
+        let request = format!(
+            "{method} /v1/nomad{path} HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}",
+            body.len()
+        );
+        socket.write_all(request.as_bytes())?;
+        let mut answer = String::new();
+        socket.read_to_string(&mut answer).map(|_| answer)
+    };
+    let answer = exchange().map_err(|error| error.to_string())?;
+    match answer.split_once("\r\n\r\n") {
+        Some((head, body)) if head.contains(" 200 ") => Ok(serde_json::from_str(body).unwrap_or(json!(body))),
+        _ => Err(answer),
     }
 }

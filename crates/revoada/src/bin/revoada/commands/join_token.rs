@@ -13,6 +13,7 @@ use revoada_net::random::random_bytes;
 use revoada_store::admin::joining::{JoinPermitList, JoinPermitRequest, PermittedJoin};
 use serde_json::json;
 
+use super::witness;
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::output::{OutputDevice, TextTable, note};
@@ -41,10 +42,14 @@ Examples:
   revoada join-token create                      one machine, within an hour
   revoada join-token create --ttl 24h --name db-1 --zone b
   revoada join-token create --replace node-3     node-3's disk has failed
+  revoada join-token create --witness            a small third machine
   revoada join-token create --uses 200 --from 10.4.0.0/16 --name 'rack4-{}'
 
 The new machine runs `revoada join`. Whoever has the token can add a machine,
 so send it over a secure channel.
+
+With --witness, a cluster of two machines gets a third one that only votes, so
+that either of the two may fail. It runs no work, but stores all secrets.
 
 With --uses, the machines join as untrusted nodes: they run jobs, and hold no
 data and no vote until `revoada trust NODE`. Each sees the jobs that are placed
@@ -76,6 +81,9 @@ pub struct CreateTokenArguments {
     /// Addresses from which they may join; repeatable [default: all]
     #[arg(long, value_name = "CIDR", requires = "uses", value_delimiter = ',')]
     pub from: Vec<SourceRange>,
+    /// Admits the witness of two machines, and sets the topology for it
+    #[arg(long, conflicts_with_all = ["uses", "replace"])]
+    pub witness: bool,
 }
 
 /// The terms under which a machine joins.
@@ -187,12 +195,15 @@ async fn revoke_with_nodes(context: &CommandContext, id: &str, yes: bool) -> Com
 async fn create(context: &CommandContext, arguments: &CreateTokenArguments) -> CommandOutcome {
     let seed = random_bytes().map_err(|error| CliError::file("cannot generate a token", &error))?;
     let key = NodeKey::from_seed(seed);
-    let request = JoinPermitRequest {
+    let mut request = JoinPermitRequest {
         uses: arguments.uses,
         from: arguments.from.clone(),
         ..arguments.terms.request(key.id())
     };
-    let permitted = context.call(async |client| client.permit_join(&request).await).await?;
+    let permitted = match arguments.witness {
+        true => witness::permit(context, &mut request).await?,
+        false => context.call(async |client| client.permit_join(&request).await).await?,
+    };
     if permitted.nodes.iter().all(|node| node.address.ip().is_loopback()) {
         note("the nodes of this cluster are reachable only from this machine: only nodes on this machine can join");
     }
@@ -209,6 +220,7 @@ async fn create(context: &CommandContext, arguments: &CreateTokenArguments) -> C
     context.out.value(&value, || format!("{token}\n"))?;
     if !context.out.is_json() {
         let who = match arguments.uses {
+            None if arguments.witness => "the witness".to_owned(),
             None => "one machine".to_owned(),
             Some(1) => "one untrusted machine".to_owned(),
             Some(uses) => format!("{uses} untrusted machines"),

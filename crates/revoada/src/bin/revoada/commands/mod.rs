@@ -75,6 +75,7 @@ pub mod upgrade;
 pub mod user;
 pub mod volume;
 pub mod watch;
+pub mod witness;
 
 use futures::future::{LocalBoxFuture, ready};
 use revoada_store::admin::RoleRequest;
