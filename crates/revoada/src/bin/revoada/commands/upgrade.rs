@@ -113,11 +113,13 @@ pub async fn run(context: &CommandContext, arguments: &UpgradeArguments) -> Comm
         return Err(CliError::new(ErrorKind::Conflict, message).hint("`revoada upgrade status` shows it"));
     }
     // A leader of the old version knows nothing of the new one.
-    if status.cluster.upgrade.is_none()
-        && let Some(next) = status::next(&status)
-    {
-        let message = format!("the upgrade cannot be finished: {next} runs an older version");
-        return Err(CliError::new(ErrorKind::Conflict, message).hint("`revoada upgrade status` shows all of them"));
+    let older = status::older_nodes(&status);
+    if status.cluster.upgrade.is_none() && !older.is_empty() {
+        let message = format!(
+            "the upgrade cannot be finished: an older version runs on {}",
+            older.join(", ")
+        );
+        return Err(CliError::new(ErrorKind::Conflict, message).hint("`revoada upgrade status` shows what to do next"));
     }
     // The leader refuses an upgrade that cannot be finished, with the reason, and one that is finished needs no
     // question.

@@ -56,14 +56,12 @@ pub async fn run(context: &CommandContext) -> CommandOutcome {
     Ok(CommandExit::Done)
 }
 
-/// Returns the name of a living node with an older version, if there is one.
-pub fn next(status: &ClusterStatus) -> Option<&str> {
-    let next = UpgradeProgress::of(status).next?;
-    let mut alive = status
-        .nodes
-        .iter()
-        .filter(|node| node.membership != MemberLiveness::Dead);
-    alive.any(|node| node.name == next).then_some(next)
+/// Returns the names of the living nodes with an older version.
+pub fn older_nodes(status: &ClusterStatus) -> Vec<&str> {
+    let progress = UpgradeProgress::of(status);
+    let older = progress.nodes.iter().filter(|node| !node.upgraded);
+    let alive = older.filter(|node| node.membership != MemberLiveness::Dead);
+    alive.map(|node| node.name).collect()
 }
 
 impl<'a> UpgradeProgress<'a> {
@@ -252,6 +250,13 @@ mod tests {
             text.ends_with(&format!("runs {VERSION};\ninstall it on 1 untrusted node, too\n")),
             "{text}"
         );
+    }
+
+    #[test]
+    fn all_living_nodes_with_an_older_version_are_named() {
+        let mut seen = example();
+        seen.nodes.iter_mut().for_each(|node| node.version = "0.7.0".to_owned());
+        assert_eq!(older_nodes(&seen), ["node-1", "node-3"]);
     }
 
     #[test]
