@@ -1,9 +1,10 @@
 //! The tutorial, as a reader types it: on three machines with Debian, systemd and podman, and no network beyond their wire.
 
+mod writer;
+
 use std::fs;
 use std::path::Path;
 use std::process::Command;
-use std::time::Instant;
 
 use anyhow::{Context, Result, bail, ensure};
 
@@ -13,6 +14,7 @@ use super::step;
 use super::tools::{self, SystemTool};
 use crate::cargo;
 use crate::docs::{self, PageCommand};
+use writer::GuestbookWriter;
 
 pub const STEP: &str = "the tutorial";
 
@@ -73,7 +75,7 @@ fn on_new_servers(program: &Path, target: &Path) -> Result<String> {
     let example = cargo::root().join("examples/guestbook");
     run(Command::new("cp").arg("-r").arg(example).arg(servers[0].shared()))?;
     servers[0].does(&["cp", "-rT", "/mnt/shared/guestbook", APPLICATION], "")?;
-    three_servers(&mut servers)
+    three_servers(&mut servers, &boot(3)?)
 }
 
 fn pack_images(folder: &Path) -> Result<()> {
@@ -90,7 +92,7 @@ fn run(command: &mut Command) -> Result<()> {
 }
 
 /// Types the blocks of the page in their order, and does between them what its text asks the reader to do.
-fn three_servers(servers: &mut [BareMachine<'_>; 3]) -> Result<String> {
+fn three_servers(servers: &mut [BareMachine<'_>; 3], laptop: &BareMachine<'_>) -> Result<String> {
     let [
         init,
         invite,
@@ -101,49 +103,68 @@ fn three_servers(servers: &mut [BareMachine<'_>; 3]) -> Result<String> {
         update,
         break_it,
         roll_back,
-        after_cut,
-        after_boot,
         backup,
         restore,
+        enable_ingress,
+        route,
+        trust,
+        mirror,
+        after_cut,
+        after_boot,
     ] = docs::blocks_of("docs/tutorial.md", "three_servers")?;
     typed(&servers[0], &init, "")?;
     for joining in &servers[1..] {
         let token = typed(&servers[0], &invite, "")?;
         typed(joining, &join, &token)?;
     }
-    for block in [&status, &deploy, &write, &update, &break_it, &roll_back] {
+    let first_chapters = [
+        &status, &deploy, &write, &update, &break_it, &roll_back, &backup, &restore,
+    ];
+    for block in first_chapters.into_iter().chain([&enable_ingress, &route]) {
         typed(&servers[0], block, "")?;
     }
+    for server in &*servers {
+        typed(server, &trust, "")?;
+    }
+    typed(&servers[0], &mirror, "")?;
 
-    let database = server_with_database(&servers[0])?;
-    let other = if database == 2 { 1 } else { 2 };
-    servers[other].power_off()?;
-    typed(&servers[0], &after_cut, "")?;
-    servers[other].power_on()?;
-    typed(&servers[0], &after_boot, "")?;
+    let writer = GuestbookWriter::start(laptop, &servers[0].does(&["revoada", "ingress", "ca"], "")?)?;
+    let (mut spared, mut outages) = (vec![0, 1, 2], Vec::new());
+    while let Some(&any) = spared.first() {
+        let database = server_with_database(&servers[any])?;
+        let cut = if spared.contains(&database) { database } else { any };
+        spared.retain(|number| *number != cut);
+        let other = (cut + 1) % servers.len();
 
-    let began = Instant::now();
-    servers[database].power_off()?;
-    servers[database].power_on()?;
-    typed(&servers[0], &after_boot, "")?;
-    let outage = began.elapsed();
-
-    typed(&servers[0], &backup, "")?;
-    typed(&servers[0], &restore, "")?;
+        let before = writer.wait_for_more()?;
+        println!("server {} loses power", cut + 1);
+        servers[cut].power_off()?;
+        writer.wait_for_more()?;
+        typed(&servers[other], &after_cut, "")?;
+        let outage = writer.longest_outage_after(before)?.as_secs_f64();
+        let ran = if cut == database { "with" } else { "without" };
+        outages.push(format!("{outage:.1} s {ran} the database"));
+        writer.check_rows()?;
+        servers[cut].power_on()?;
+        typed(&servers[other], &after_boot, "")?;
+    }
+    let rows = writer.check_rows()?;
     Ok(format!(
-        "the rows are back {} s after a power cut of the database's server",
-        outage.as_secs()
+        "all {rows} acknowledged rows are back; no write succeeded for {}",
+        outages.join(", ")
     ))
 }
 
-/// Returns the number of the server that has the database's volume.
+/// Returns the number of the server that runs the database.
 fn server_with_database(server: &BareMachine<'_>) -> Result<usize> {
-    let listed = server.does(&["revoada", "volume", "list"], "")?;
-    let line = listed.lines().find(|line| line.starts_with("guestbook_db"));
+    let listed = server.does(&["revoada", "ps"], "")?;
+    let line = listed
+        .lines()
+        .find(|line| line.contains("db[0]") && line.contains("running"));
     let has_it = |number: &usize| line.is_some_and(|line| line.contains(&format!("node-{}", number + 1)));
     (0..3)
         .find(has_it)
-        .with_context(|| format!("no node has the volume: {listed}"))
+        .with_context(|| format!("no node runs the database: {listed}"))
 }
 
 /// Types the commands of a block, compares their output with the page, and returns the last one's stdout.

@@ -1,0 +1,3 @@
+services:
+  web:
+    x-ports: ["guestbook.internal:8000/https"]

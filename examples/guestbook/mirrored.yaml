@@ -1,0 +1,3 @@
+volumes:
+  db:
+    x-revoada: { size: 1GiB, copies: 2 }
