@@ -66,7 +66,7 @@ fn node_of_peer(state: &WorkState, asking: WorkId, allocation: Option<WorkId>) -
             && names.is_some_and(|value| value == "true")
             && own.any(|own| {
                 (&own.job, own.job_create_index) == (&target.job, target.job_create_index)
-                    && (is_trusted || !own.state.status.is_terminal())
+                    && (is_trusted || !own.state.status.is_terminal() && share_a_network(state, own, target))
             })
     });
     let unknown = || {
@@ -75,6 +75,16 @@ fn node_of_peer(state: &WorkState, asking: WorkId, allocation: Option<WorkId>) -
         )
     };
     Ok(target.ok_or_else(unknown)?.node)
+}
+
+/// Returns true if two allocations of one job have a network in common.
+fn share_a_network(state: &WorkState, one: &Allocation, other: &Allocation) -> bool {
+    let [own, others] = [one, other].map(|allocation| {
+        let job = state.version_of(allocation).map(|version| &version.job);
+        job.and_then(|job| Some(job.networks_of(job.group(&allocation.group)?)))
+            .unwrap_or_default()
+    });
+    own.iter().any(|own| others.iter().any(|other| other.name == own.name))
 }
 
 impl LeadingTerm {
@@ -366,6 +376,23 @@ mod tests {
         for rest in ["exec", "exec?to=/connect", "exec/../connect", "connect/../exec"] {
             assert_eq!(relayed(format!("/v1/client/allocation/{id}/{rest}")), None, "{rest}");
         }
+    }
+
+    #[test]
+    fn an_untrusted_node_reaches_no_service_of_its_project_in_another_network() {
+        let (mut state, mut command) = (cluster(2), register("shop", 1, "n1 n2", true));
+        if let WorkCommand::Register(registration) = &mut command {
+            let mut job = registration.job.to_value();
+            job["TaskGroups"][1]["Connectivity"] = serde_json::json!({"Networks": [{"Name": "back"}]});
+            registration.job = revoada_scheduler::JobDocument::parse(job).unwrap();
+        }
+        for command in [WorkCommand::Volume(revoada_scheduler::VolumeCommand::Enable), command] {
+            state.execute(command, 1).unwrap();
+        }
+        state.settle(1);
+        let target = state.allocations_of_node(WorkId(2)).next().unwrap().id;
+        let is_reached = |from| node_of_peer(&state, WorkId(from), Some(target)).is_ok();
+        assert_eq!([1, 2].map(is_reached), [false, true]);
     }
 
     #[test]

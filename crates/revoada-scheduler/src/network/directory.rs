@@ -1,6 +1,6 @@
 //! Derives the view of the whole cluster from the records that a commit has changed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::{
@@ -11,6 +11,10 @@ use crate::{
     Allocation, ClientStatus, DesiredStatus, JobRecord, JobSpec, JobStatus, NamespacedName, TaskGroup, WorkId,
     WorkState,
 };
+
+fn should_run(allocation: &Allocation) -> bool {
+    allocation.desired == DesiredStatus::Run && !allocation.state.status.is_terminal()
+}
 
 fn phase_of(allocation: &Allocation) -> EndpointPhase {
     match (allocation.desired, allocation.state.status) {
@@ -51,8 +55,21 @@ impl WorkState {
         else {
             return Vec::new();
         };
+        let older = self
+            .allocations_of_job(key)
+            .filter(|one| should_run(one) && one.job_version != version.version);
+        let running: BTreeMap<(&str, u64), &JobSpec> = older
+            .filter_map(|one| Some(((&*one.group, one.job_version), &*self.version_of(one)?.job)))
+            .collect();
         let service_of = |group: &TaskGroup| {
-            let networks = version.job.networks_of(group);
+            let mut networks = version.job.networks_of(group);
+            // Replicas of an older version keep their names in the networks that they are in, until they are replaced.
+            let of_group = running.range((&*group.name, 0)..=(&*group.name, u64::MAX));
+            for older in of_group.rev().map(|(_, job)| job) {
+                let mut former = (older.group(&group.name)).map_or_else(Vec::new, |group| older.networks_of(group));
+                former.retain(|network| networks.iter().all(|known| known.name != network.name));
+                networks.append(&mut former);
+            }
             let has_names = networks.iter().any(|network| !network.aliases.is_empty());
             has_names.then(|| NetworkService {
                 key: ServiceKey::of_group(key, &group.name),
@@ -149,8 +166,16 @@ struct StaleParts {
 impl StaleParts {
     fn between(older: &WorkState, newer: &WorkState, view: &NetworkView) -> Self {
         let mut stale = Self::default();
-        let allocations = newer.changes_since::<Allocation>(older).into_iter();
-        (stale.allocations).extend(allocations.filter_map(|change| Some(change.after.or(change.before)?.id)));
+        for change in newer.changes_since::<Allocation>(older) {
+            let running_version = |one: &Arc<Allocation>| should_run(one).then_some(one.job_version);
+            let Some(allocation) = change.after.or(change.before) else {
+                continue;
+            };
+            stale.allocations.insert(allocation.id);
+            if change.before.and_then(running_version) != change.after.and_then(running_version) {
+                stale.jobs.insert(allocation.job.clone());
+            }
+        }
         for change in newer.changes_since::<JobRecord>(older) {
             let relevant = |job: &Arc<JobRecord>| (job.indexes.create, job.version, job.status, job.resource.clone());
             if let Some(job) = change.after.or(change.before)

@@ -196,6 +196,22 @@ fn names_end_at_networks_and_namespaces_and_the_own_project_wins() {
 }
 
 #[test]
+fn replicas_keep_their_names_while_an_update_of_their_networks_waits() {
+    let mut bench = SchedulerBench::with_network(1);
+    bench.send(compose("default", "shop", &[plain("web", 1), plain("db", 1)]));
+    bench.serve_all();
+    let nowhere = json!({"Constraints": [{"LTarget": "${meta.rack}", "Operand": "=", "RTarget": "none"}]});
+    let moved = ["web", "db"].map(|name| small_group(name, 1, &merged(joining(&["back"]), &nowhere)));
+    bench.send(compose("default", "shop", &moved));
+    assert_eq!(bench.reached("shop.web[0]", "db").unwrap(), "shop.db[0]");
+
+    let moved = ["web", "db"].map(|name| small_group(name, 1, &joining(&["back"])));
+    bench.send(compose("default", "shop", &moved));
+    let view = NetworkView::of_cluster(&bench.state);
+    assert!(view.services().all(|service| service.networks.len() == 1));
+}
+
+#[test]
 fn a_service_selects_ready_pods_whether_it_comes_before_or_after_them() {
     let mut bench = SchedulerBench::with_network(1);
     bench.send(put(pod_service("default", "web", None)));
