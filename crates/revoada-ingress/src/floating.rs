@@ -156,7 +156,14 @@ impl FloatingAddress {
             let silent = |_| Err(FloatingObstacle::Failed("it does not answer".to_owned()));
             (member.name_of(node), answer.unwrap_or_else(silent))
         });
-        revoada_floating::admit(settings.address, &join_all(surveys).await).map_err(invalid)
+        revoada_floating::admit(settings.address, &join_all(surveys).await).map_err(invalid)?;
+        let is_on_loopback = |node: &NodeId| roster.address(node).is_some_and(|own| own.ip().is_loopback());
+        if settings.takeover_program.is_none() && nodes.iter().all(is_on_loopback) {
+            let why = "all nodes are on this machine, and their ingress listens only on 127.0.0.1: a floating address needs a \
+                       cluster of servers";
+            return Err(LeaderRefusal::new(ErrorKind::Invalid, why));
+        }
+        Ok(())
     }
 
     /// Returns the state of the address; none unless this node leads a cluster that has one.

@@ -6,6 +6,7 @@
 mod build;
 mod costs;
 pub mod etcd;
+mod floating;
 mod ingress;
 mod kubernetes;
 mod network;
@@ -74,6 +75,7 @@ const PARTS: &[(&str, BenchmarkPart)] = &[
     ("kubernetes", kubernetes::measure),
     ("network", network::measure),
     ("volumes", volumes::measure),
+    ("floating", floating::measure),
     ("simulation", simulation),
     ("build", build::measure),
 ];

@@ -63,6 +63,7 @@ const TOOLS: &[SystemTool] = &[
 pub const LONG_TOOLS: &[SystemTool] = &[
     SystemTool::new("pg_ctlcluster", "postgresql"),
     SystemTool::new("sqlite3", "sqlite3"),
+    SystemTool::new("keepalived", "keepalived"),
 ];
 
 /// Installs what is missing, as root on a machine with apt; says what it does and what it could not do.

@@ -137,6 +137,13 @@ impl MemoryCluster {
     }
 }
 
+/// Starts a CA at a loopback address of its own, where it also looks for the ingress.
+fn start_pebble(test: &str, valid_seconds: u64) -> Option<Pebble> {
+    let [a, b, c] = revoada_net::random::random_bytes().unwrap();
+    let address = [127, a | 1, b, c & 0x7f | 1].into();
+    Pebble::start_on(test, address, address, HTTP_PORT, valid_seconds)
+}
+
 fn demand(pebble: &Pebble, hosts: &[&str]) -> CertificateDemand {
     let wish = CertificateWish {
         namespace: "default".to_owned(),
@@ -161,7 +168,7 @@ async fn http_port(pebble: &Pebble) -> TcpListener {
 #[tokio::test]
 async fn each_public_name_is_ordered_once_and_a_refusal_shows_the_reason() {
     let test = "each_public_name_is_ordered_once_and_a_refusal_shows_the_reason";
-    let Some(pebble) = Pebble::start(test, HTTP_PORT, 90 * DAY_SECONDS) else {
+    let Some(pebble) = start_pebble(test, 90 * DAY_SECONDS) else {
         return;
     };
     let demand = demand(
@@ -216,11 +223,7 @@ async fn each_public_name_is_ordered_once_and_a_refusal_shows_the_reason() {
 
 #[tokio::test]
 async fn a_failed_validation_backs_off_until_it_is_retried() {
-    let Some(pebble) = Pebble::start(
-        "a_failed_validation_backs_off_until_it_is_retried",
-        HTTP_PORT,
-        DAY_SECONDS,
-    ) else {
+    let Some(pebble) = start_pebble("a_failed_validation_backs_off_until_it_is_retried", DAY_SECONDS) else {
         return;
     };
     let (host, cluster) = (
@@ -244,7 +247,7 @@ async fn a_leader_that_dies_at_any_step_causes_at_most_a_second_order() {
     let test = "a_leader_that_dies_at_any_step_causes_at_most_a_second_order";
     // The writes are those of the local CA, the account, the order, the challenge and the certificate.
     for (failing_write, orders) in [(2, 1), (3, 2), (4, 1), (5, 1)] {
-        let Some(pebble) = Pebble::start(test, HTTP_PORT, DAY_SECONDS) else {
+        let Some(pebble) = start_pebble(test, DAY_SECONDS) else {
             return;
         };
         let (listener, cluster) = (
@@ -260,11 +263,7 @@ async fn a_leader_that_dies_at_any_step_causes_at_most_a_second_order() {
 
 #[tokio::test]
 async fn a_wildcard_is_validated_through_the_dns_program() {
-    let Some(pebble) = Pebble::start(
-        "a_wildcard_is_validated_through_the_dns_program",
-        HTTP_PORT,
-        DAY_SECONDS,
-    ) else {
+    let Some(pebble) = start_pebble("a_wildcard_is_validated_through_the_dns_program", DAY_SECONDS) else {
         return;
     };
     let mut demand = demand(&pebble, &["*.example.org", "example.org"]);
@@ -279,7 +278,7 @@ async fn a_wildcard_is_validated_through_the_dns_program() {
 
 #[tokio::test]
 async fn a_certificate_is_renewed_with_the_information_of_the_ca() {
-    let Some(pebble) = Pebble::start("a_certificate_is_renewed_with_the_information_of_the_ca", HTTP_PORT, 9) else {
+    let Some(pebble) = start_pebble("a_certificate_is_renewed_with_the_information_of_the_ca", 9) else {
         return;
     };
     let (listener, cluster) = (
@@ -297,7 +296,7 @@ async fn a_certificate_is_renewed_with_the_information_of_the_ca() {
 
 #[tokio::test]
 async fn a_ca_that_is_not_trusted_names_the_flag() {
-    let Some(pebble) = Pebble::start("a_ca_that_is_not_trusted_names_the_flag", HTTP_PORT, DAY_SECONDS) else {
+    let Some(pebble) = start_pebble("a_ca_that_is_not_trusted_names_the_flag", DAY_SECONDS) else {
         return;
     };
     let mut settings = demand(&pebble, &[]).settings;

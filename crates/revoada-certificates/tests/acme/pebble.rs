@@ -1,8 +1,8 @@
-//! Pebble, the test CA of Let's Encrypt, with a DNS server that resolves every name to one loopback address.
+//! Pebble, the test CA of Let's Encrypt, with a DNS server that resolves every name to one address.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::Write as _;
-use std::net::{Ipv4Addr, TcpStream};
+use std::net::{IpAddr, TcpStream};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::process::{Child, Command};
@@ -16,9 +16,9 @@ const MANAGEMENT_PORT: u16 = 14_001;
 const DNS_PORT: u16 = 14_002;
 const DNS_MANAGEMENT_PORT: u16 = 14_003;
 
-/// A running CA. It has a loopback address of its own, so its ports are free.
+/// A running CA.
 pub struct Pebble {
-    pub address: Ipv4Addr,
+    pub address: IpAddr,
     pub folder: TempDir,
     /// The certificate of its HTTPS.
     pub certificate: PathBuf,
@@ -43,11 +43,10 @@ fn peers(test: &str) -> Option<PathBuf> {
 }
 
 impl Pebble {
-    /// Starts it. It checks HTTP-01 challenges at `http_port`, and its certificates last `valid_seconds`.
-    pub fn start(test: &str, http_port: u16, valid_seconds: u64) -> Option<Self> {
+    /// Starts it at an address whose ports are free. It checks HTTP-01 challenges at `http_port` of `target`, and its certificates
+    /// last `valid_seconds`.
+    pub fn start_on(test: &str, address: IpAddr, target: IpAddr, http_port: u16, valid_seconds: u64) -> Option<Self> {
         let (peers, folder) = (peers(test)?, TempDir::new().unwrap());
-        let [a, b, c] = revoada_net::random::random_bytes().unwrap();
-        let address = Ipv4Addr::new(127, a | 1, b, c & 0x7f | 1);
         let files = revoada_net::tls::self_signed(folder.path(), vec![address.to_string()], 1).unwrap();
         let config = json!({ "pebble": {
             "listenAddress": format!("{address}:{CA_PORT}"),
@@ -74,7 +73,7 @@ impl Pebble {
         let dns = format!("-dnsserver={address}:{DNS_PORT}");
         let (management, default) = (
             format!("-management={address}:{DNS_MANAGEMENT_PORT}"),
-            format!("-defaultIPv4={address}"),
+            format!("-defaultIPv4={target}"),
         );
         let only_dns = [
             &*dns,

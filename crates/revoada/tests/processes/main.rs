@@ -32,6 +32,7 @@ mod partitions;
 mod pauses;
 #[path = "../../../revoada-bridges/tests/shared/ports.rs"]
 mod ports;
+mod public_address;
 mod recovery;
 mod released;
 mod role_requests;

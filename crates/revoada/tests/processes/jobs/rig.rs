@@ -30,7 +30,8 @@ pub fn raw_job(id: &str, script: &str) -> Value {
     json!({"ID": id, "Name": id, "TaskGroups": [group]})
 }
 
-fn declare(draft: &mut DraftDeclaration) {
+/// Declares the Nomad API.
+pub fn declare(draft: &mut DraftDeclaration) {
     let region = "global".to_owned();
     draft.face = FabricFace::new(FaceSpec::Nomad { region });
 }

@@ -132,6 +132,13 @@ impl Hosts {
         }
     }
 
+    /// Pulls the cable of a host at the switch, or puts it in again. The host does not notice.
+    pub fn plug(&self, host: usize, is_plugged: bool) {
+        let (switch, port) = (self.switch(), format!("p{host}"));
+        let state: &[&str] = if is_plugged { &["master", "br0"] } else { &["nomaster"] };
+        ip(&[&["-n", &switch, "link", "set", &port], state].concat());
+    }
+
     /// Drops every frame between one side and the other.
     pub fn cut(&self, side: &[usize]) {
         let others: Vec<usize> = (0..self.count).filter(|host| !side.contains(host)).collect();

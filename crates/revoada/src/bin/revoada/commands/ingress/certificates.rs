@@ -100,7 +100,7 @@ pub async fn terms_notice(settings: &CertificateSettings) -> Option<String> {
         Err(failure) => format!("Enabling the ingress accepts its terms, which cannot be shown: {failure}"),
     };
     Some(format!(
-        "Certificates for public names come from {}\n{}",
+        "Certificates for public names come from {}. {}",
         printable(directory),
         printable(&terms)
     ))
