@@ -24,6 +24,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use self::leader::IssuerTerm;
+pub(crate) use self::secrets::refuse_wrong_key;
 use crate::demand::EdgeParts;
 
 const NAME: &str = "certificates";

@@ -166,6 +166,16 @@ impl FloatingAddress {
         Ok(())
     }
 
+    /// On the leader, waits a few seconds at most until a node holds the committed address, or until a removed one is forgotten.
+    pub async fn until_settled(&self) {
+        let committed = self.0.parts.demand.committed();
+        let wanted = committed.and_then(|committed| Some((committed.floating.as_ref()?.address, true)));
+        let deadline = Instant::now() + CALL_TIMEOUT;
+        while self.status().map(|status| (status.address, status.is_held)) != wanted && Instant::now() < deadline {
+            sleep(leader::TICK).await;
+        }
+    }
+
     /// Returns the state of the address; none unless this node leads a cluster that has one.
     pub fn status(&self) -> Option<FloatingStatus> {
         self.0

@@ -187,6 +187,7 @@ impl IngressNode {
             })
         });
         drop(timeout(SETTINGS_WAIT_MAX, followed).await);
+        self.floating.until_settled().await;
         Ok(self.status(leader, index).await)
     }
 

@@ -50,6 +50,15 @@ impl IngressService {
             view: watch::Sender::default(),
         });
         crate::api::answer_nodes(&node);
+        let view = node.view.subscribe();
+        node.parts.jobs.check_resources_with(move |resource| {
+            let is_enabled = view.borrow().as_ref().is_some_and(|known| known.view.status.enabled);
+            if is_enabled {
+                crate::certificates::refuse_wrong_key(resource)
+            } else {
+                Ok(())
+            }
+        });
         Self(node)
     }
 

@@ -283,6 +283,7 @@ impl StoreBackend for RunningBackend {
     }
 
     async fn apply(&self, request: ApplyRequest) -> Result<Vec<ApplyResult>, StoreError> {
+        self.service.check_resources(&request.resources)?;
         let ingresses = request.resources.iter().enumerate();
         let mut ingresses: Vec<_> = ingresses
             .filter_map(|(at, one)| Some((at, IngressSubmission::of(one)?)))

@@ -11,8 +11,10 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use revoada_agent::{AgentSettings, AllocationHook, NodeAgent};
 use revoada_attest::NodeId;
+use revoada_core::resource::Resource;
 use revoada_rpc::{NodeRpc, RpcLane};
 use revoada_scheduler::WorkId;
+use revoada_store::StoreError;
 use tokio::sync::{Notify, watch};
 
 use crate::heartbeat::AgentLink;
@@ -45,7 +47,11 @@ struct SharedJobsService {
     term: watch::Sender<Option<Arc<LeadingTerm>>>,
     /// The nodes of allocations that this node has connected to; none where the leader has to relay.
     locations: Mutex<BTreeMap<WorkId, Option<NodeId>>>,
+    resource_check: OnceLock<ResourceCheck>,
 }
+
+/// Refuses a resource that another subsystem could not use.
+type ResourceCheck = Box<dyn Fn(&Resource) -> Result<(), StoreError> + Send + Sync>;
 
 /// The service, for the callbacks that it owns.
 #[derive(Clone, Default)]
@@ -94,6 +100,7 @@ impl JobsService {
             settings: leader.map(Arc::new),
             term: watch::Sender::new(None),
             locations: Mutex::default(),
+            resource_check: OnceLock::new(),
         });
         weak.0.get_or_init(|| Arc::downgrade(&shared));
         Ok(Self(shared))
@@ -198,6 +205,18 @@ impl JobsService {
 
     pub(crate) fn roster(&self) -> &dyn WorkRoster {
         &*self.0.link.roster
+    }
+
+    /// Has `check` decide about each resource before it is applied. Only the first call counts.
+    pub fn check_resources_with(&self, check: impl Fn(&Resource) -> Result<(), StoreError> + Send + Sync + 'static) {
+        self.0.resource_check.get_or_init(|| Box::new(check));
+    }
+
+    pub(crate) fn check_resources(&self, resources: &[Resource]) -> Result<(), StoreError> {
+        self.0
+            .resource_check
+            .get()
+            .map_or(Ok(()), |check| resources.iter().try_for_each(check))
     }
 
     pub(crate) fn leader_settings(&self) -> Option<&Arc<LeaderSettings>> {

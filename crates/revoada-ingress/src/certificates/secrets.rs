@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use futures::StreamExt as _;
-use revoada_certificates::{IssuerStopped, TlsSecret};
+use revoada_certificates::{InvalidCertificate, IssuerStopped, TlsSecret, check_secret};
 use revoada_core::error::ErrorChain;
-use revoada_core::resource::ResourceRef;
+use revoada_core::resource::{Resource, ResourceRef};
 use revoada_store::{KindFilter, StoreBackend, StoreError, WatchEvent, WatchRequest, WatchStream};
 
 /// The TLS Secrets of all namespaces, and the watch that keeps them current.
@@ -17,6 +17,19 @@ pub(super) struct TlsSecrets {
 fn unreadable(error: &StoreError) -> IssuerStopped {
     let reason = format!("cannot read the Secrets: {}", ErrorChain(error));
     IssuerStopped { reason }
+}
+
+/// Refuses a TLS Secret whose key belongs to another certificate. Any other flaw passes: the Secret may be a placeholder, or hold a
+/// kind of key that a task can use.
+pub(crate) fn refuse_wrong_key(resource: &Resource) -> Result<(), StoreError> {
+    let reference = &resource.reference;
+    let is_secret = reference.group.is_empty() && reference.kind == "Secret";
+    match is_secret.then(|| check_secret(&resource.content)) {
+        Some(Err(flaw @ InvalidCertificate::KeyMismatch)) => Err(StoreError::invalid(format_args!(
+            "{reference}: {flaw}; tls.crt has to begin with the certificate that tls.key belongs to"
+        ))),
+        _ => Ok(()),
+    }
 }
 
 impl TlsSecrets {

@@ -24,7 +24,7 @@ use crate::node_calls;
 /// The key of the [`FloatingRecord`]. It exists only after `ingress enable`, which needs the feature level that it needs.
 const RECORD: &[u8] = b"\0ingress-floating";
 /// The interval of the leader's decisions. It is also the one at which other nodes look whether they lead.
-const TICK: Duration = Duration::from_millis(50);
+pub(super) const TICK: Duration = Duration::from_millis(50);
 /// That interval in a cluster without a floating address.
 const IDLE_TICK: Duration = Duration::from_millis(500);
 /// The intervals of the calls to the owner, and to the other nodes.
@@ -236,10 +236,11 @@ impl FloatingMember {
             if term.is_held() != was_held {
                 news.send_replace(());
             }
-            match term.record.owner == Some(node) {
-                true if is_starting => TICK,
-                true => OWNER_INTERVAL,
-                false => STANDBY_INTERVAL,
+            match term.record.owner {
+                Some(owner) if owner != node => STANDBY_INTERVAL,
+                Some(_) if is_starting => TICK,
+                None if term.record.settings.is_none() => STANDBY_INTERVAL,
+                _ => OWNER_INTERVAL,
             }
         });
         pause.unwrap_or(STANDBY_INTERVAL)
