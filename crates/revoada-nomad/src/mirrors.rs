@@ -1,6 +1,5 @@
 //! The routes of mirrored volumes, and the checks of a job that asks for them.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use axum::body::Body;
@@ -9,14 +8,14 @@ use futures::future::join_all;
 use revoada_core::access::AccessVerb;
 use revoada_core::error::ErrorKind;
 use revoada_scheduler::{
-    CopyCondition, JobDocument, JobVersion, MirrorCommand, ResyncPercents, StandbyGroup, VolumeCommand, VolumeSummary,
-    WorkCommand, WorkId, WorkState, uncovered_image_volumes,
+    JobDocument, JobVersion, MirrorCommand, StandbyGroup, VolumeCommand, WorkCommand, WorkState,
+    uncovered_image_volumes,
 };
-use serde::de::DeserializeOwned;
 use serde_json::json;
 
-use crate::call::{AuditedChange, NomadAnswer, NomadCall, read_body};
-use crate::limits::{BODY_BYTES_INLINE_MAX, IMAGE_VOLUMES_WAIT_MAX, VOLUME_SIZES_WAIT_MAX};
+use crate::call::{AuditedChange, NomadAnswer, NomadCall};
+use crate::limits::IMAGE_VOLUMES_WAIT_MAX;
+use crate::mirror_questions::ask;
 use crate::permission::{NomadPermission, VOLUMES};
 use crate::refusal::NomadRefusal;
 use crate::transfers::node_named;
@@ -78,30 +77,6 @@ pub(crate) async fn accept_removal(call: &mut NomadCall, node: &str) -> NomadAns
     call.authorize(change, NomadPermission::everything()).await?;
     let node = node_named(&*state_with_volumes(call).await?, node)?.id;
     execute(call, MirrorCommand::AcceptRemoval(node)).await
-}
-
-async fn ask<T: DeserializeOwned>(call: &NomadCall, node: WorkId, request: Request) -> Option<T> {
-    let response = call.cluster().ask_agent(node, request).await.ok()?;
-    serde_json::from_slice(&read_body(response.into_body(), BODY_BYTES_INLINE_MAX).await.ok()?).ok()
-}
-
-/// Asks the writers of volumes how far their resyncs are.
-pub(crate) async fn add_progress(call: &NomadCall, summaries: &mut [VolumeSummary]) {
-    let resyncs = |volume: &&VolumeSummary| {
-        let mut copies = volume.mirror.iter().flat_map(|mirror| &mirror.copies);
-        copies.any(|copy| copy.state == CopyCondition::Resyncing)
-    };
-    let writers: BTreeSet<WorkId> = summaries.iter().filter(resyncs).map(|volume| volume.node_id).collect();
-    let answers = writers.into_iter().map(async |node| {
-        let request = Request::get("/v1/client/resyncs").body(Body::empty()).ok()?;
-        let answer = tokio::time::timeout(VOLUME_SIZES_WAIT_MAX, ask::<ResyncPercents>(call, node, request));
-        answer.await.ok()?
-    });
-    let progress: ResyncPercents = join_all(answers).await.into_iter().flatten().flatten().collect();
-    let mirrors = summaries.iter_mut().filter_map(|volume| volume.mirror.as_mut());
-    for copy in mirrors.flat_map(|mirror| &mut mirror.copies) {
-        copy.resync_percent = progress.get(&copy.id).copied();
-    }
 }
 
 /// Returns the warnings about a job's mirrored volumes, and refuses it if an image declares a volume beside them. Only a

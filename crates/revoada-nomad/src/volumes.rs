@@ -109,7 +109,7 @@ async fn answer(call: &NomadCall, state: &Arc<WorkState>, volumes: Vec<Arc<Volum
     summaries.sort_by(|a, b| (&a.namespace, &a.name, &a.node).cmp(&(&b.namespace, &b.name, &b.node)));
     if call.query.flag("sizes")? {
         add_sizes(call, &mut summaries).await;
-        crate::mirrors::add_progress(call, &mut summaries).await;
+        crate::mirror_questions::add_progress(call, &mut summaries).await;
     }
     Ok(with_index(call.json(&json!(summaries)), state.index()))
 }
