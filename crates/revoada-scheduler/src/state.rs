@@ -10,11 +10,11 @@ use imbl::{OrdMap, OrdSet};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::network::{AddressLease, NetworkSettings, PodService};
 use super::scheduler::SchedulerMemory;
 use super::{
-    Allocation, DataClaim, DataClaimKey, JobDeployment, JobEvaluation, JobNamespace, JobRecord, JobVariable,
-    JobVersion, NamespacedName, RecordIndexes, VolumeKey, VolumeRecord, VolumeTransfer, WorkId, WorkNode,
+    AddressLease, Allocation, DataClaim, DataClaimKey, JobDeployment, JobEvaluation, JobNamespace, JobRecord,
+    JobVariable, JobVersion, NamespacedName, NetworkSettings, PodService, RecordIndexes, VolumeKey, VolumeRecord,
+    VolumeTransfer, WorkId, WorkNode,
 };
 
 /// A table of the state. Its letter begins the keys of its records.
