@@ -21,7 +21,10 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("revoada-attest", &[]),
     ("revoada-core", &["revoada-attest"]),
     ("revoada-store", &["revoada-core"]),
-    ("revoada-scheduler", &["revoada-core"]),
+    (
+        "revoada-scheduler",
+        &["revoada-mirror", "revoada-routes", "revoada-core"],
+    ),
     (
         "revoada-liveness",
         &["revoada-scheduler", "revoada-store", "revoada-core", "revoada-attest"],
@@ -76,10 +79,15 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "revoada-attest",
         ],
     ),
-    ("revoada-jobspec", &["revoada-scheduler", "revoada-core"]),
+    (
+        "revoada-jobspec",
+        &["revoada-routes", "revoada-scheduler", "revoada-core"],
+    ),
     (
         "revoada-agent",
         &[
+            "revoada-mirror-engine",
+            "revoada-switch",
             "revoada-liveness",
             "revoada-scheduler",
             "revoada-supervise",
@@ -103,6 +111,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "revoada-jobs",
         &[
+            "revoada-routes",
             "revoada-liveness",
             "revoada-rpc",
             "revoada-scheduler",
@@ -162,6 +171,9 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "revoada-host",
         &[
+            "revoada-ingress",
+            "revoada-network",
+            "revoada-floating",
             "revoada-backup",
             "revoada-rpc",
             "revoada-registry",
@@ -180,6 +192,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "revoada-sim",
         &[
+            "mirror-model",
+            "revoada-mirror",
             "revoada-liveness",
             "revoada-scheduler",
             "revoada-node",
@@ -193,6 +207,11 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "revoada",
         &[
+            "revoada-ingress",
+            "revoada-certificates",
+            "revoada-routes",
+            "revoada-floating",
+            "revoada-proxy",
             "revoada-scheduler",
             "revoada-host",
             "revoada-web",
@@ -212,6 +231,51 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "revoada-attest",
             // Only the tests use it, as clients of the etcd API.
             "revoada-etcd-api",
+        ],
+    ),
+    ("revoada-switch", &["revoada-net"]),
+    ("revoada-proxy", &["revoada-net"]),
+    ("revoada-floating", &["revoada-net"]),
+    ("revoada-routes", &[]),
+    ("revoada-mirror", &[]),
+    ("revoada-mirror-engine", &["revoada-mirror", "revoada-net"]),
+    (
+        "mirror-lab",
+        &["revoada-mirror-engine", "revoada-mirror", "revoada-net"],
+    ),
+    ("mirror-model", &["revoada-mirror"]),
+    ("revoada-certificates", &["revoada-core", "revoada-net"]),
+    (
+        "revoada-network",
+        &[
+            "revoada-node",
+            "revoada-client",
+            "revoada-rpc",
+            "revoada-scheduler",
+            "revoada-store",
+            "revoada-core",
+            "revoada-switch",
+            "revoada-net",
+            "revoada-attest",
+        ],
+    ),
+    (
+        "revoada-ingress",
+        &[
+            "revoada-jobs",
+            "revoada-agent",
+            "revoada-node",
+            "revoada-rpc",
+            "revoada-mesh",
+            "revoada-scheduler",
+            "revoada-store",
+            "revoada-certificates",
+            "revoada-core",
+            "revoada-routes",
+            "revoada-floating",
+            "revoada-proxy",
+            "revoada-net",
+            "revoada-attest",
         ],
     ),
     ("xtask", &[]),
