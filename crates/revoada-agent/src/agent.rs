@@ -117,7 +117,7 @@ impl NodeAgent {
         let containers = ContainerDrivers::new(Arc::clone(&settings));
         let volumes = NodeVolumes::new(&settings, &containers, assignment.subscribe());
         let network_hook = NetworkHook::new(&containers, assignment.subscribe(), network.subscribe());
-        let gateway = network_hook.gateway();
+        let gateway = Arc::new(network_hook.gateway());
         let own_hooks: [Arc<dyn AllocationHook>; _] =
             [Arc::new(network_hook), Arc::new(VolumeHook(Arc::clone(&volumes)))];
         let shared = Arc::new(AgentShared {

@@ -27,6 +27,7 @@ mod fixtures;
 mod folders;
 mod helpers;
 mod hooks;
+mod ingress_network;
 mod machine_routes;
 mod network_view;
 mod node_ports;

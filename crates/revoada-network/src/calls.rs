@@ -19,7 +19,6 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::node::{NetworkSettings, peer_id};
-use crate::problems::NodeProblems;
 
 /// The path of calls. The number is the version of the protocol.
 pub(crate) const CALL_PATH: &str = "/network/1/call";
@@ -88,6 +87,16 @@ pub(crate) enum CallError {
     Refused(String),
     #[error(transparent)]
     Io(#[from] io::Error),
+}
+
+/// The problems of one node.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct NodeProblems {
+    /// Clauses that follow the node's name.
+    pub own: Vec<String>,
+    /// The nodes that it reaches only over TLS.
+    pub relayed: Vec<PeerId>,
 }
 
 /// Shortens a text of another node, which may be untrusted.

@@ -14,10 +14,10 @@ use revoada_core::error::{ErrorChain, ErrorKind};
 use revoada_switch::{DropCounts, MTU, PeerId, PeerProbe};
 use serde::{Deserialize, Serialize};
 
+use crate::calls::NodeProblems;
 use crate::calls::{CallError, NetworkCall, call, shortened};
 use crate::keys;
 use crate::node::{NetworkSettings, peer_id};
-use crate::problems::NodeProblems;
 
 /// The most nodes of which all pairs are tested.
 const ALL_PAIRS_NODES_MAX: usize = 100;

@@ -5,10 +5,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
+use crate::calls::NodeProblems;
 use crate::calls::{CALL_PATH, Envelope, NetworkCall};
 use crate::check::{PreparedNode, ProbedPeer};
 use crate::pinned_file::{PinnedFile, compare_pinned};
-use crate::problems::NodeProblems;
 use crate::relay::DATAGRAMS_PATH;
 
 fn pin<T: Serialize + DeserializeOwned>(file: &mut PinnedFile, name: &str, value: &T) {

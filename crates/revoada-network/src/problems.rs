@@ -10,10 +10,9 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use revoada_core::text::enumerated;
 use revoada_switch::{PeerId, SwitchStatus};
-use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::calls::{NetworkCall, call, shortened};
+use crate::calls::{NetworkCall, NodeProblems, call, shortened};
 use crate::node::{NetworkSettings, peer_id};
 
 /// The interval at which a problem is repeated.
@@ -26,16 +25,6 @@ const LISTENERS_MAX: usize = 32;
 const KEPT_MAX: usize = 8;
 /// The most problems, and the most pairs of nodes, that the warning names.
 const NAMED_MAX: usize = 3;
-
-/// The problems of one node.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub(crate) struct NodeProblems {
-    /// Clauses that follow the node's name.
-    pub own: Vec<String>,
-    /// The nodes that it reaches only over TLS.
-    pub relayed: Vec<PeerId>,
-}
 
 impl NodeProblems {
     pub fn of(node: &NetworkSettings, status: &SwitchStatus) -> Self {

@@ -19,8 +19,9 @@ use tokio::sync::{Notify, OnceCell, mpsc, watch};
 use tokio::time::{Instant, timeout};
 
 use crate::limits::DELIVERIES_MAX;
+use crate::peer_id::PeerId;
 use crate::protocol::{PROTOCOL_VERSION, PeerProbe, RelayedDatagrams, SwitchLaunch, SwitchReport};
-use crate::table::{Endpoint, EntryKey, PeerId, PeerRecord, SwitchTable, TableChange};
+use crate::table::{Endpoint, EntryKey, PeerRecord, SwitchTable, TableChange};
 use crate::wireguard::SwitchKey;
 use crate::{channel, journal, process};
 

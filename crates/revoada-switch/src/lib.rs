@@ -23,6 +23,7 @@ mod journal;
 mod limits;
 mod packet;
 mod path;
+mod peer_id;
 #[cfg(test)]
 mod pinned;
 #[cfg(test)]
@@ -40,7 +41,8 @@ mod wireguard;
 pub use device::{DEVICE_NAME, TunDevice};
 pub use handle::{SwitchError, SwitchHandle, SwitchSettings, SwitchStatus};
 pub use limits::MTU;
+pub use peer_id::PeerId;
 pub use process::{FOLDER_NAME, end_switch, switch_main};
 pub use protocol::{DropCounts, PeerProbe, RelayedDatagrams, SwitchReport};
-pub use table::{Endpoint, PeerId, PeerRecord};
+pub use table::{Endpoint, PeerRecord};
 pub use wireguard::{KeyProof, PublicKey, SwitchKey};

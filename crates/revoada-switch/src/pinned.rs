@@ -7,9 +7,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::packet::probe::ProbePacket;
+use crate::peer_id::PeerId;
 use crate::pinned_file::{PinnedFile, compare_pinned};
 use crate::protocol::{PROTOCOL_VERSION, RelayedDatagrams, SwitchLaunch};
-use crate::table::{Endpoint, PeerId, PeerRecord, TableChange};
+use crate::table::{Endpoint, PeerRecord, TableChange};
 use crate::wireguard::SwitchKey;
 
 fn json<T: Serialize + DeserializeOwned + PartialEq + Debug>(file: &mut PinnedFile, name: &str, value: &T) {

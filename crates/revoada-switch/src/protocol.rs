@@ -13,7 +13,8 @@ use bytes::{BufMut as _, Bytes, BytesMut};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::table::{DropReason, PeerId, TableChange};
+use crate::peer_id::PeerId;
+use crate::table::{DropReason, TableChange};
 
 /// The version of these messages.
 pub(crate) const PROTOCOL_VERSION: u32 = 1;

@@ -15,7 +15,7 @@ use revoada_net::random::random_bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::limits::HANDSHAKES_PER_SECOND;
-use crate::table::PeerId;
+use crate::peer_id::PeerId;
 
 /// The bytes that encryption adds to a packet.
 pub(crate) const OVERHEAD_BYTES: usize = 32;

@@ -37,7 +37,7 @@ pub(crate) struct AgentShared {
     /// The pauses of its containers for backups.
     pub pauses: PauseGate,
     /// The way from the node to all allocations.
-    pub gateway: NodeGateway,
+    pub gateway: Arc<NodeGateway>,
     /// Its hooks.
     pub hooks: HookList,
     /// Its runners. Nobody takes this lock while looking at a runner's board.

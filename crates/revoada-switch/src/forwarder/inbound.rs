@@ -6,8 +6,9 @@ use super::ports::Ports;
 use crate::limits::MTU;
 use crate::packet::Addresses;
 use crate::packet::coalesce::JoinedPacket;
+use crate::peer_id::PeerId;
 use crate::protocol::DropCounts;
-use crate::table::{DropReason, PeerId, SwitchTable};
+use crate::table::{DropReason, SwitchTable};
 use crate::wireguard::HANDSHAKE_BYTES_MAX;
 
 /// Room for the segments of one joined packet with their headers, and for the longest datagram.

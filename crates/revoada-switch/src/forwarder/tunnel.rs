@@ -8,8 +8,9 @@ use crate::limits::WAITING_BYTES_MAX;
 use crate::packet::Frame;
 use crate::packet::probe::ProbePacket;
 use crate::path::{Path, PathChoice};
+use crate::peer_id::PeerId;
 use crate::protocol::PeerProbe;
-use crate::table::{DropReason, PeerId, PeerRecord};
+use crate::table::{DropReason, PeerRecord};
 use crate::wireguard::{OVERHEAD_BYTES, Received, Sessions};
 
 /// The time for which packets wait for a handshake, and for which a handshake of the peer may take.

@@ -10,8 +10,9 @@ use super::uplink::{Destination, Uplink};
 use crate::limits::TURN_HANDSHAKES_MAX;
 use crate::packet::Frame;
 use crate::path::Path;
+use crate::peer_id::PeerId;
 use crate::protocol::SwitchReport;
-use crate::table::{DropReason, PeerId, SwitchTable};
+use crate::table::{DropReason, SwitchTable};
 use crate::wireguard::{DatagramKind, HandshakeGate, Initiator, SwitchKey};
 
 /// The most tunnels over TLS that keep probing without packets, so that the report about them stays true.

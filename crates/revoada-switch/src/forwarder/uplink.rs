@@ -19,9 +19,9 @@ use crate::channel;
 use crate::limits::{
     BACKLOG_BYTES_MAX, BACKLOG_TIME_MAX, BATCH_BYTES_MAX, BATCH_DATAGRAMS_MAX, RECEIVE_BUFFER_BYTES, SEND_BUFFER_BYTES,
 };
+use crate::peer_id::PeerId;
 use crate::protocol::{DATAGRAMS_TAG, RelayedDatagrams};
 use crate::system::{self, ReceivedDatagrams};
-use crate::table::PeerId;
 
 /// The receiver of a datagram.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -23,7 +23,6 @@ use super::forward::{self, DIAL_TIME, PeerRoutes};
 use super::holder::{DEVICE_SOCKET_FILE, receive_socket};
 use super::lender::{self, CONTROL_SOCKET_FILE, LenderOrder};
 use super::tables::InterfaceAddress;
-use crate::NodeAgent;
 use crate::settings::AgentSettings;
 use crate::supervisor::link::HelperLink;
 use crate::supervisor::protocol::line;
@@ -150,13 +149,10 @@ impl NodeGateway {
     }
 }
 
-impl NodeAgent {
-    /// Lets the ingress reach all allocations, by [`INGRESS_LENDER_SOCKET`] and [`INGRESS_RELAY_SOCKET`] in a folder that exists.
-    /// Every user who reaches that folder may use them. Dropping the future ends only the relay.
-    pub async fn keep_ingress_network(&self, folder: &Path) -> Infallible {
-        let gateway = &self.shared().gateway;
-        gateway
-            .ingress_socket
+impl NodeGateway {
+    /// Lends sockets and relays connections to the ingress, in `folder`. Dropping the future ends only the relay.
+    pub async fn serve_ingress(self: Arc<Self>, folder: &Path) -> Infallible {
+        self.ingress_socket
             .send_replace(Some(folder.join(INGRESS_LENDER_SOCKET)));
         let mut pauses = RETRY;
         let mut relay = loop {
@@ -175,18 +171,17 @@ impl NodeAgent {
             tokio::select! {
                 Some(_) = open.join_next() => {}
                 client = listener::accept(&mut relay), if open.len() < RELAYED_MAX => {
-                    let agent = self.clone();
-                    open.spawn(Box::pin(async move { relay_connection(&agent.shared().gateway, client).await }));
+                    let gateway = Arc::clone(&self);
+                    open.spawn(Box::pin(async move { relay_connection(&gateway, client).await }));
                 }
             }
         }
     }
 
-    /// Takes the way of [`Self::keep_ingress_network`] away, also if an earlier agent has opened it. It is idempotent.
-    pub async fn end_ingress_network(&self) {
-        let gateway = &self.shared().gateway;
-        gateway.ingress_socket.send_replace(None);
-        let folder = gateway.settings.folder.clone();
+    /// Stops lending sockets to the ingress.
+    pub async fn dismiss_ingress(&self) {
+        self.ingress_socket.send_replace(None);
+        let folder = self.settings.folder.clone();
         drop(task::blocking(move || lender::send(&folder, &LenderOrder::DismissIngress)).await);
     }
 }
