@@ -26,6 +26,13 @@ const REOPEN_PAUSE: Duration = Duration::from_millis(100);
 /// The size above which the engine's log is begun anew.
 const LOG_BYTES_MAX: u64 = 1 << 20;
 
+/// Returns true for the release of a kernel that cannot set a loop device up in one step.
+fn is_too_old(release: &str) -> bool {
+    let mut numbers = release.split(['.', '-']).map(|number| number.parse::<u32>().ok());
+    let version = numbers.next().flatten().zip(numbers.next().flatten());
+    version.is_some_and(|version| version < (5, 8))
+}
+
 /// Checks that this process can serve copies.
 ///
 /// # Errors
@@ -34,6 +41,8 @@ pub fn check_machine() -> Result<(), EngineError> {
     let can_open = |device: &str| File::options().read(true).write(true).open(device).is_ok();
     let missing = if !rustix::process::geteuid().is_root() {
         "a node that runs as root"
+    } else if is_too_old(&rustix::system::uname().release().to_string_lossy()) {
+        "Linux 5.8 or later"
     } else if !can_open("/dev/fuse") {
         "/dev/fuse; run `modprobe fuse`, or give the container that device"
     } else if !can_open("/dev/loop-control") {

@@ -49,6 +49,8 @@ pub struct MirroredVolume {
     pub users: BTreeSet<WorkId>,
     /// The ordinary volume from which it gets its first data, until that is deleted.
     pub conversion: Option<VolumeConversion>,
+    /// The engine's name of that volume, from the moment in which this one has all its files.
+    pub converted_from: Option<String>,
     /// The move that a user has asked for.
     pub relocation: Option<MirrorRelocation>,
     /// The node from which it was moved last, whose copy is the first one to go.
@@ -91,7 +93,7 @@ pub struct PlacedCopy {
     pub image: Option<revoada_mirror::ImageId>,
     /// The error that the node reports.
     pub problem: Option<String>,
-    /// The error keeps its engine from running.
+    /// The error keeps its engine from running, or the volume from being mounted.
     pub is_broken: bool,
     /// The time since which it has an error, or its node does not answer.
     pub trouble_since_ns: Option<u64>,
@@ -166,6 +168,8 @@ pub struct CopyLabel {
     pub volume: NamespacedName,
     /// Its options.
     pub options: MirrorOptions,
+    /// The engine's name of the ordinary volume that it has replaced, and that is stale since.
+    pub converted_from: Option<String>,
 }
 
 /// The engine of another copy.
@@ -203,6 +207,8 @@ pub struct ReportedCopy {
     pub port: u16,
     /// The reason why the node cannot create, mount or fill it.
     pub problem: Option<String>,
+    /// Several attempts in a row to mount it have failed.
+    pub cannot_mount: bool,
     /// Its findings as the writer.
     pub findings: WriterFindings,
     /// It has the files of [`CopyOrder::fill_from`].

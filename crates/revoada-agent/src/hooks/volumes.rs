@@ -96,6 +96,9 @@ impl VolumeProvider for VolumeHook {
         let mut assignment = self.0.assignment.clone();
         let engine_name = loop {
             let records = Arc::clone(&assignment.borrow_and_update());
+            if matches!(volume, WantedVolume::Named(_)) && self.0.mirrors.is_mirrored(task, &name) {
+                return self.0.mirrors.provide(task, &name, progress).await;
+            }
             let found = records
                 .volumes
                 .iter()
@@ -106,6 +109,7 @@ impl VolumeProvider for VolumeHook {
             let is_present = present.contains(&record.engine_name) && is_in(record, &engine);
             let obstacle = match record.status {
                 VolumeStatus::Deleting => "it is being deleted".to_owned(),
+                _ if record.is_mirrored() => "it has become a mirrored volume".to_owned(),
                 _ if is_present => match foreign_user(&engine, &task.of.settings, record).await.map_err(failed)? {
                     Some(container) => format!("the container {container} of another node still uses it"),
                     None => break record.engine_name.clone(),

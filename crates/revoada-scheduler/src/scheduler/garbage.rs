@@ -31,6 +31,8 @@ impl WorkState {
         self.memory.collected_index = self.index();
         self.mark_all_jobs();
         let claimed = self.all::<DataClaim>().map(|claim| claim.node);
+        let copies = self.all::<crate::MirroredVolume>().flat_map(|one| one.copies.values());
+        let claimed = claimed.chain(copies.map(|copy| copy.node));
         let with_data: BTreeSet<WorkId> = claimed.chain(self.nodes_with_volumes()).collect();
         let down = self
             .all::<WorkNode>()

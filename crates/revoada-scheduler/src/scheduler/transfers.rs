@@ -454,6 +454,7 @@ impl WorkState {
         let mirror = self
             .mirror_named(&transfer.volume.namespace, &transfer.volume.name)
             .cloned();
+        let is_running = self.has_mirror_users(&transfer.volume);
         let node = self.node_for(transfer.target.node)?;
         filled.engine = bounded_text(&filled.engine, limits::REPORTED_TEXT_BYTES_MAX);
         match &transfer.original {
@@ -473,7 +474,7 @@ impl WorkState {
             }
         }
         match mirror {
-            Some(mirror) => self.mirror_again(&mirror, transfer.target.node),
+            Some(mirror) => self.mirror_again(&mirror, transfer.target.node, is_running),
             None => transfer.obsolete.extend(transfer.original.clone()),
         }
         (transfer.phase, transfer.filled) = (TransferPhase::Done, filled);

@@ -21,6 +21,8 @@ use super::{NodeMirrors, RestartUsers, folders};
 const ENGINE_PORTS: RangeInclusive<u16> = 7_400..=7_655;
 /// The first and the longest pause after a failure.
 pub(super) const RETRY: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(15));
+/// The number of failed mounts in a row after which another copy takes over, if one can.
+const FAILED_MOUNTS_MAX: u32 = 6;
 /// The interval at which a copy without an engine is read again. An operator may delete it.
 const REREAD_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -38,6 +40,8 @@ pub(super) struct ObservedEngine {
 pub(super) struct CopyProblems {
     pub of_engine: Option<String>,
     pub of_mount: Option<String>,
+    /// The attempts to mount that have failed since `of_mount` was last empty.
+    pub failed_mounts: u32,
 }
 
 /// Keeps one copy as its order says.
@@ -95,8 +99,13 @@ impl<'a> CopyKeeper<'a> {
     pub fn change_problems(&self, change: impl FnOnce(&mut CopyProblems)) {
         let mut problems = self.problems.lock();
         change(&mut problems);
+        if problems.of_mount.is_none() {
+            problems.failed_mounts = 0;
+        }
+        let cannot_mount = problems.failed_mounts >= FAILED_MOUNTS_MAX;
         let problem = problems.of_engine.clone().or(problems.of_mount.clone());
         self.node.change_reported(self.id, |reported| {
+            reported.cannot_mount = cannot_mount;
             if let Some(new) = problem.as_ref().filter(|_| reported.problem != problem) {
                 tracing::warn!(copy = %self.id, "a copy of a mirrored volume has failed: {new}");
             }

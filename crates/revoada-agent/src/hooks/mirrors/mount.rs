@@ -78,9 +78,13 @@ impl CopyKeeper<'_> {
             self.node.change_local(self.id, |local| local.is_busy = true);
             let mounted = async {
                 let Err(failure) = self.serve_mount(&mut was_used).await;
+                let is_of_mount = matches!(failure, MountFailure::Mount(_));
                 let failure = ErrorChain(&failure).to_string();
                 self.note_obstacle(Some(failure.clone()));
-                self.change_problems(|problems| problems.of_mount = Some(failure));
+                self.change_problems(|problems| {
+                    problems.of_mount = Some(failure);
+                    problems.failed_mounts += u32::from(is_of_mount);
+                });
                 pauses.wait().await;
             };
             tokio::select! {

@@ -102,6 +102,9 @@ impl WorkState {
         conversion.former_users.retain(|id| self.may_allocation_run(*id));
         conversion.former_users.iter().for_each(|id| self.displace(*id));
         let original = self.get::<VolumeRecord>(&conversion.original).cloned();
+        if let Some(original) = original.as_ref().filter(|_| conversion.is_filled) {
+            mirror.converted_from = Some(original.engine_name.clone());
+        }
         if conversion.is_filled && !self.is_degraded(mirror) {
             if let Some(original) = original {
                 self.set_volume_status(&original, VolumeStatus::Deleting);
@@ -165,11 +168,14 @@ impl WorkState {
     }
 
     /// Replaces a mirrored volume by a new one with the files that an import has put into an ordinary volume on `node`.
-    pub(in crate::scheduler) fn mirror_again(&mut self, old: &MirroredVolume, node: WorkId) {
+    ///
+    /// Unless a job `is_running` with it, the volume stays ordinary until its next placement. A restore of the cluster fills
+    /// all volumes first, and then expects each one where it has put it.
+    pub(in crate::scheduler) fn mirror_again(&mut self, old: &MirroredVolume, node: WorkId, is_running: bool) {
         let mut replaced = old.clone();
         Self::begin_deletion(&mut replaced);
         self.put(replaced);
-        if self.member_node(node).is_some_and(|node| unfit_reason(node).is_none()) {
+        if is_running && self.member_node(node).is_some_and(|node| unfit_reason(node).is_none()) {
             let grown = MirrorOptions {
                 size_bytes: old.record.wanted_size_bytes,
                 ..old.options

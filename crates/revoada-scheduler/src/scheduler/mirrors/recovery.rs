@@ -3,16 +3,23 @@
 //! After `recover --quorum-lost` or a restore, a record may list a copy as in sync that was dropped later. So nothing mounts
 //! the volume until the headers of all its copies have shown which one is current.
 
-use std::collections::BTreeSet;
-
 use revoada_core::text::enumerated;
 use revoada_mirror::RecoveryWait;
 
 use crate::limits::MIRRORS_MAX;
 use crate::{
-    CopyDuty, CopyId, CopyReport, MirrorRecord, MirroredVolume, PlacedCopy, VolumeStatus, WorkId, WorkRefused,
-    WorkState,
+    CopyDuty, CopyId, CopyLabel, CopyReport, MirrorRecord, MirroredVolume, NamespacedName, PlacedCopy, VolumeId,
+    VolumeStatus, WorkId, WorkRefused, WorkState,
 };
+
+/// Follows the name of a volume that was found while another one had that name.
+const FOUND: &str = ".found-";
+
+impl MirroredVolume {
+    fn is_set_aside(&self, copy: CopyId) -> bool {
+        self.copies.get(&copy).is_some_and(|copy| copy.duty == CopyDuty::Keep)
+    }
+}
 
 impl WorkState {
     /// Stops trusting the records of all volumes.
@@ -27,7 +34,7 @@ impl WorkState {
         (mirror.relocation, mirror.handover_since_ns) = (None, None);
         mirror.cluster_epoch = mirror.cluster_epoch.max(self.memory.mirrors.cluster_epoch);
         // An operator may have continued with a retired copy since. Those that are not needed are found again later.
-        mirror.copies.retain(|_, copy| copy.duty == CopyDuty::Serve);
+        mirror.copies.retain(|_, copy| copy.duty != CopyDuty::Delete);
         self.write_mirror(mirror);
     }
 
@@ -77,7 +84,13 @@ impl WorkState {
     pub(super) fn try_to_finish_recovery(&self, mirror: &mut MirroredVolume) {
         let reports = self.reports_about(mirror);
         let plain: Vec<CopyReport> = reports.iter().map(|(_, report)| report.clone()).collect();
-        if mirror.record.finish_recovery(&plain).is_ok() {
+        // A copy that was set aside may have the highest epoch, and still lack the newest writes.
+        let mut record = mirror.record.clone();
+        if record
+            .finish_recovery(&plain)
+            .is_ok_and(|writer| !mirror.is_set_aside(writer))
+        {
+            mirror.record = record;
             self.place_reported(mirror, &reports);
         }
     }
@@ -89,7 +102,17 @@ impl WorkState {
             Some(copy) => format!("the copy on {}", copy.node_name),
             None => format!("the copy {id} on a node that is not known"),
         };
-        match mirror.record.clone().finish_recovery(&reports) {
+        let prefix = format!("{}{FOUND}", mirror.volume.name);
+        let mut found = self
+            .live_mirrors()
+            .filter(|one| one.volume.namespace == mirror.volume.namespace);
+        let found = found.find(|one| one.volume.name.starts_with(&prefix)).map(|one| {
+            format!(
+                "; the volume {:?} had this name too, and may have the newer data",
+                one.volume.name
+            )
+        });
+        let reason = match mirror.record.clone().finish_recovery(&reports) {
             Err(RecoveryWait::Absent(copies)) => format!(
                 "the cluster was recovered or restored, and has not heard from {}, which may have newer writes",
                 enumerated(&Vec::from_iter(copies.iter().map(describe)))
@@ -100,8 +123,14 @@ impl WorkState {
                     describe(&copy)
                 )
             }
+            Ok(copy) if mirror.is_set_aside(copy) => format!(
+                "the cluster was recovered or restored, and cannot tell whether {}, which was set aside, or another one \
+                 is current, so choose one with --from NODE",
+                describe(&copy)
+            ),
             Ok(_) => "the cluster was recovered or restored, and checks the copies".to_owned(),
-        }
+        };
+        reason + &found.unwrap_or_default()
     }
 
     pub(super) fn accept_loss(&mut self, mut mirror: MirroredVolume, from: Option<WorkId>) -> Result<(), WorkRefused> {
@@ -136,25 +165,38 @@ impl WorkState {
         Ok(())
     }
 
+    /// Returns the name for a volume that was found. It gets its own back, unless that stands for other data.
+    fn claim_name(&mut self, label: &CopyLabel, id: VolumeId) -> NamespacedName {
+        let volume = &label.volume;
+        let namesakes = Vec::from_iter(self.volumes_named(&volume.namespace, &volume.name).cloned());
+        let is_taken = namesakes.iter().any(|one| {
+            let is_stale = label.converted_from.as_ref() == Some(&one.engine_name);
+            one.is_mirrored() || (one.status == VolumeStatus::Active && !one.missing && !is_stale)
+        });
+        if is_taken {
+            return NamespacedName::new(&volume.namespace, format!("{}{FOUND}{:08x}", volume.name, id.0 >> 32));
+        }
+        for namesake in &namesakes {
+            let users = Vec::from_iter(self.allocations_using(namesake).iter().map(|one| one.id));
+            users.into_iter().for_each(|user| self.displace(user));
+        }
+        self.set_namesakes_aside(volume, id);
+        self.drop_claims_on(volume);
+        volume.clone()
+    }
+
     /// Records the volumes of which nodes have copies and the cluster has no record, because a restored snapshot is older.
     pub(super) fn record_found_mirrors(&mut self) {
         let reports = self.memory.mirrors.reports.clone();
-        let mut seen = BTreeSet::new();
         for (node, copies) in reports.iter() {
             for (id, copy) in copies.iter() {
                 let Some((label, report)) = copy.label.as_ref().zip(copy.report.as_ref()) else {
                     continue;
                 };
-                let (header, volume) = (&report.header, &label.volume);
-                let has_data = |state: &Self| {
-                    let mut named = state.volumes_named(&volume.namespace, &volume.name);
-                    named.any(|one| one.is_mirrored() || (one.status == VolumeStatus::Active && !one.missing))
-                };
+                let header = &report.header;
                 if header.state.usable_epoch().is_none()
-                    || !seen.insert(header.volume)
                     || self.get::<MirroredVolume>(&header.volume).is_some()
                     || self.all::<MirroredVolume>().len() >= MIRRORS_MAX
-                    || has_data(self)
                 {
                     continue;
                 }
@@ -169,11 +211,11 @@ impl WorkState {
                     duty: CopyDuty::Serve,
                     ..PlacedCopy::default()
                 };
-                self.set_namesakes_aside(volume, header.volume);
-                self.drop_claims_on(volume);
+                let volume = self.claim_name(label, header.volume);
                 self.distrust(MirroredVolume {
-                    volume: volume.clone(),
+                    volume,
                     options: label.options,
+                    converted_from: label.converted_from.clone(),
                     record,
                     copies: [(*id, placed)].into(),
                     ..MirroredVolume::default()

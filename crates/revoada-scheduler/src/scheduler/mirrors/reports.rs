@@ -51,7 +51,7 @@ fn take_report(mirror: &mut MirroredVolume, node: &WorkNode, id: CopyId, reporte
         .as_ref()
         .or(of_engine.and_then(|report| report.problem.as_ref()));
     copy.problem = problem.map(|problem| bounded_text(problem, TASK_MESSAGE_BYTES_MAX));
-    copy.is_broken = reported.problem.is_some() && reported.port == 0;
+    copy.is_broken = reported.problem.is_some() && (reported.port == 0 || reported.cannot_mount);
     let Some(report) = of_engine.filter(|_| mirror.record.writer == Some(id)) else {
         return;
     };

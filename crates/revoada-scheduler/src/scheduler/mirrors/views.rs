@@ -38,6 +38,7 @@ impl WorkState {
             label: CopyLabel {
                 volume: mirror.volume.clone(),
                 options: mirror.options,
+                converted_from: mirror.converted_from.clone(),
             },
             duty,
             users: mirror.users.clone(),

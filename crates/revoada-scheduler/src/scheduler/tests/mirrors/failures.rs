@@ -41,6 +41,15 @@ fn a_copy_whose_folder_was_emptied_does_not_take_over() {
 }
 
 #[test]
+fn garbage_collection_keeps_a_node_that_has_a_copy() {
+    let mut cluster = MirrorBench::with_database(3);
+    let standby = cluster.standby();
+    cluster.power_off(standby);
+    cluster.run(WorkCommand::CollectGarbage);
+    assert!(cluster.bench.state.get::<WorkNode>(&standby).is_some());
+}
+
+#[test]
 fn a_copy_that_is_absent_for_ten_minutes_is_replaced_and_deleted_when_it_returns() {
     let mut cluster = MirrorBench::with_database(3);
     let (standby, allocation) = (cluster.standby(), cluster.bench.live()[0].id);

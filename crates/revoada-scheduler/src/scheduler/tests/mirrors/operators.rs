@@ -104,6 +104,22 @@ fn an_ordinary_volume_is_deleted_only_when_all_copies_have_its_files() {
 }
 
 #[test]
+fn a_snapshot_from_before_a_conversion_does_not_bring_the_stale_original_back() {
+    let (mut cluster, _) = with_ordinary_volume();
+    let snapshot = cluster.bench.stored.clone();
+    cluster.run(compose(&[database()]));
+    let id = cluster.mirror().record.id;
+    cluster.bench.stored = snapshot;
+    cluster.bench.change_leader();
+    cluster.converge();
+    assert_eq!(cluster.volumes(), ["data mirrored Active", "data.unmirrored Released"]);
+    assert_eq!(
+        (cluster.mirror().record.id, cluster.hosts()),
+        (id, vec![cluster.writer()])
+    );
+}
+
+#[test]
 fn an_unfinished_conversion_is_undone_when_no_job_asks_for_it() {
     let (mut cluster, node) = with_ordinary_volume();
     cluster.bench.send(compose(&[database()]));
@@ -164,13 +180,21 @@ fn an_import_replaces_the_copies_unless_its_files_do_not_fit() {
             .failure
             .clone()
     };
-    let old = cluster.mirror().record.id;
+    let (old, snapshot) = (cluster.mirror().record.id, cluster.bench.stored.clone());
     assert!(import(&mut cluster, GIB).contains("does not fit"));
     assert_eq!((cluster.mirror().record.id, cluster.hosts().len()), (old, 1));
     assert_eq!(import(&mut cluster, 100), "");
     assert_ne!(cluster.mirror().record.id, old);
     assert_eq!((cluster.in_sync().len(), cluster.hosts().len()), (2, 1));
     assert_eq!(cluster.disks.values().map(BTreeMap::len).sum::<usize>(), 2);
+
+    cluster.bench.stored = snapshot;
+    cluster.bench.change_leader();
+    cluster.run(WorkCommand::Volume(VolumeCommand::CancelDeletions));
+    assert_eq!(
+        cluster.volumes(),
+        ["data mirrored Active", "data.found mirrored Active"]
+    );
 }
 
 #[test]
