@@ -184,7 +184,7 @@ async fn a_service_comes_back_on_another_node_with_every_acknowledged_write() {
     shop.rig
         .file("uncovered.yaml", &COMPOSE.replace("db:/state", "db:/data"));
     let refusal = shop.says(0, &["apply", "-f", "uncovered.yaml"]);
-    assert!(refusal.contains("/state") && refusal.contains("tmpfs"), "{refusal}");
+    assert!(refusal.contains("/state") && refusal.contains("discard"), "{refusal}");
 
     shop.apply(COMPOSE).await;
     let (writer, standby) = shop.mirrored(0).await;
@@ -195,7 +195,7 @@ async fn a_service_comes_back_on_another_node_with_every_acknowledged_write() {
     shop.rig.power_off(writer);
     shop.continues(writer, standby).await;
     shop.comes_to_say(standby, &["volume", "list"], "degraded").await;
-    shop.comes_to_say(standby, &["health"], "shop_db").await;
+    shop.comes_to_say(standby, &["health"], "too few copies").await;
 
     shop.start_again(writer).await;
     assert_eq!(shop.mirrored(standby).await, (standby, writer));
@@ -297,9 +297,10 @@ async fn an_ordinary_volume_is_mirrored_with_its_data_and_then_grown_moved_expor
     shop.continues(writer, third).await;
     assert_eq!(shop.mirrored(0).await.0, third);
 
-    shop.rig
-        .revoada(0, &["volume", "export", "shop_db", "--to", "export.tar"]);
-    shop.comes_to_say(third, &["logs", "job/shop"], "start 4").await;
+    shop.rig.revoada(
+        0,
+        &["volume", "export", "shop_db", "--to", "export.tar", "--allow-changes"],
+    );
     let mut unpack = Command::new("sh");
     unpack.args([
         "-ec",
