@@ -176,6 +176,7 @@ impl Shop {
 }
 
 #[tokio::test]
+#[ignore = "long: cargo xtask test --long"]
 async fn a_service_comes_back_on_another_node_with_every_acknowledged_write() {
     if !has_own_mounts() {
         return;
