@@ -13,6 +13,7 @@ use revoada_scheduler::{
     Allocation, DesiredStatus, JobRecord, JobVersion, NamespacedName, PodService, PortProtocol, TaskGroup, WorkNode,
     WorkNodeStatus, WorkState,
 };
+use serde_json::Value;
 
 /// The replicas of a service.
 #[derive(Debug, Default)]
@@ -36,7 +37,36 @@ struct RunningReplica<'a> {
 /// Finds replicas in one state.
 pub(crate) struct EndpointFinder<'a> {
     state: &'a WorkState,
-    ports_of_nodes: BTreeSet<u16>,
+    /// The ports on which the nodes and the ingress themselves listen.
+    own_ports: BTreeSet<u16>,
+}
+
+/// What the routes of an older version of a job say about a route.
+#[derive(Default)]
+pub(crate) struct FormerRoute {
+    /// Its port in that version.
+    pub port: Option<BackendPort>,
+    /// That version relies on a protection which the newest one has dropped.
+    pub was_protected: bool,
+}
+
+/// Returns true if a container of a group opens the port with this label. Otherwise any program of the machine may have it.
+fn maps_port(group: &TaskGroup, label: &str) -> bool {
+    group.tasks.iter().any(|task| {
+        let items = |option: &str| task.config.get(option).and_then(Value::as_array).into_iter().flatten();
+        let is_mapped =
+            items("ports").any(|item| item == label) || items("port_map").any(|map| map.get(label).is_some());
+        let mode = task.config.get("network_mode").and_then(Value::as_str);
+        is_mapped && matches!(mode, None | Some("" | "bridge" | "default"))
+    })
+}
+
+/// Returns true if an address means the same machine on every node.
+fn is_routable(address: &IpAddr) -> bool {
+    match address.to_canonical() {
+        IpAddr::V4(address) => !(address.is_loopback() || address.is_link_local() || address.is_unspecified()),
+        IpAddr::V6(address) => !(address.is_loopback() || address.is_unicast_link_local() || address.is_unspecified()),
+    }
 }
 
 /// Returns true if a task of a group has the network of its machine.
@@ -69,8 +99,8 @@ impl ServiceEndpoints {
 
 impl<'a> EndpointFinder<'a> {
     pub fn new(state: &'a WorkState) -> Self {
-        let ports_of_nodes = state.ports_of_nodes();
-        Self { state, ports_of_nodes }
+        let own_ports = &state.ports_of_nodes() | &state.ports_of_ingress();
+        Self { state, own_ports }
     }
 
     fn replicas_of(&self, job: &NamespacedName) -> impl Iterator<Item = RunningReplica<'a>> {
@@ -101,13 +131,13 @@ impl<'a> EndpointFinder<'a> {
             .take_while(move |job| job.namespace == namespace)
     }
 
-    /// Returns the replicas of a service of a route's owner. `former_port` names the route's port in an older version.
+    /// Returns the replicas of a service of a route's owner. `former` describes the route in an older version.
     pub fn of_route(
         &self,
         owner: &RouteOwner,
         (service, port): (&str, &BackendPort),
         protocol: PortProtocol,
-        former_port: &dyn Fn(&JobVersion) -> Option<BackendPort>,
+        former: &dyn Fn(&JobVersion) -> FormerRoute,
     ) -> ServiceEndpoints {
         if owner.kind == OwnerKind::Ingress {
             return self.of_pods(&NamespacedName::new(&owner.namespace, service), port);
@@ -120,11 +150,18 @@ impl<'a> EndpointFinder<'a> {
         for replica in self.replicas_of(&job).filter(|replica| replica.group.name == service) {
             let mut address = self.address(&replica, port, protocol, true);
             let is_older = newest.is_some_and(|newest| newest.version != replica.version.version);
-            if let Some(former) = (address.is_err() && is_older)
-                .then(|| former_port(replica.version))
-                .flatten()
-            {
-                address = self.address(&replica, &former, protocol, true).or(address);
+            let former = if is_older {
+                former(replica.version)
+            } else {
+                FormerRoute::default()
+            };
+            if former.was_protected {
+                let name = replica.allocation.name();
+                address = Err(format!(
+                    "{name} runs an older version, in which the route was protected"
+                ));
+            } else if let (Err(_), Some(port)) = (&address, &former.port) {
+                address = self.address(&replica, port, protocol, true).or(address);
             }
             endpoints.is_hopeless |= *port == BackendPort::Only && replica.allocation.state.listening.len() > 1;
             endpoints.add(replica.allocation, address);
@@ -272,16 +309,30 @@ impl<'a> EndpointFinder<'a> {
             .get::<WorkNode>(&allocation.node)
             .filter(|node| node.status != WorkNodeStatus::Down);
         let machine = node.map_or("", |node| &node.fingerprint.address);
-        let on_host = match published {
-            Some(published) if published.host_ip == "0.0.0.0" || published.host_ip == machine => Some(published.value),
-            _ => (is_own && !is_networked && has_host_network(replica.group)).then_some(number),
+        let is_on_host = !is_networked && has_host_network(replica.group);
+        let is_bound = |port: &revoada_scheduler::AllocatedPort| {
+            (port.host_ip == "0.0.0.0" || port.host_ip == machine)
+                && (is_networked || is_on_host || maps_port(replica.group, &port.label))
         };
-        match (
-            machine.parse::<IpAddr>(),
-            on_host.filter(|port| !self.ports_of_nodes.contains(port)),
-        ) {
-            (Ok(address), Some(port)) => Ok(ReplicaAddress::Host(SocketAddr::new(address, port))),
-            _ => Err(format!(
+        let on_host = match published {
+            Some(published) if is_bound(published) => Some(published.value),
+            _ => (is_own && is_on_host).then_some(number),
+        };
+        if let Some(port) = on_host.filter(|port| self.own_ports.contains(port)) {
+            return Err(format!(
+                "the port {port} of its machine belongs to the node or to the ingress"
+            ));
+        }
+        // An untrusted node states its own address.
+        let is_local = self.state.ingress().is_some_and(|settings| settings.is_local);
+        let may_be_loopback = is_local && node.is_some_and(|node| node.trusted);
+        let address = machine
+            .parse()
+            .ok()
+            .filter(|address| is_routable(address) || may_be_loopback);
+        match address.zip(on_host) {
+            Some((address, port)) => Ok(ReplicaAddress::Host(SocketAddr::new(address, port))),
+            None => Err(format!(
                 "{} has no address in the network between containers, and no port {number} of its own on its node",
                 allocation.name()
             )),

@@ -1,72 +1,27 @@
 //! The leader's part: it publishes a view after each change, and releases the allocations that no ingress uses any more.
 
-use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
 
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
-use bytes::Bytes;
 use revoada_core::resource::{self, ResourceRef};
-use revoada_jobs::JobsLeader;
 use revoada_net::task;
 use revoada_scheduler::{
-    Allocation, IngressCommand, NamespacedName, RouteRecord, WorkCommand, WorkId, WorkNode, WorkNodeStatus, WorkState,
+    Allocation, IngressCommand, NamespacedName, RouteRecord, WorkCommand, WorkId, WorkNode, WorkState,
 };
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::demand::{CommittedIngress, IngressDemand};
-use crate::limits::{
-    ANSWER_WAIT_MAX, IDLE_REPORT_INTERVAL, LEADER_POLL_INTERVAL, REPORT_INTERVAL, UPKEEP_INTERVAL, VIEW_PAUSE,
-};
+use crate::demand::CommittedIngress;
+use crate::limits::{IDLE_REPORT_INTERVAL, LEADER_POLL_INTERVAL, REPORT_INTERVAL, UPKEEP_INTERVAL, VIEW_PAUSE};
 use crate::message::{NodeReport, VersionedView, ViewVersion, encode};
 use crate::node::IngressNode;
 use crate::settings::IngressSettings;
 use crate::status::IngressNodeStatus;
+use crate::term::{IngressLeader, LeaderSlot, PublishedView, ReceivedReport};
 use crate::view::IngressView;
-use crate::withdrawal::{NodeProgress, PendingWithdrawals};
-
-/// A view, with what the leader has derived from it.
-#[derive(Default)]
-pub(crate) struct PublishedView {
-    pub version: ViewVersion,
-    pub view: IngressView,
-    encoded: Bytes,
-    pub demand: Arc<CommittedIngress>,
-}
-
-/// The last report of a node.
-pub(crate) struct ReceivedReport {
-    pub report: NodeReport,
-    pub progress: NodeProgress,
-    received_at: Instant,
-}
-
-impl ReceivedReport {
-    pub fn is_recent(&self) -> bool {
-        self.received_at.elapsed() < REPORT_INTERVAL + ANSWER_WAIT_MAX
-    }
-}
-
-/// One term of this node as the leader.
-pub(crate) struct IngressLeader {
-    pub jobs: JobsLeader,
-    pub published: watch::Sender<Arc<PublishedView>>,
-    /// The index of the last state that the published view is right for.
-    pub index: watch::Sender<u64>,
-    pub reports: watch::Sender<BTreeMap<WorkId, ReceivedReport>>,
-}
-
-/// The leader's part, from its first view until its term ends. Cloning it is cheap.
-#[derive(Clone, Default)]
-pub(crate) struct LeaderSlot(pub watch::Sender<Option<Arc<IngressLeader>>>);
-
-impl IngressDemand for LeaderSlot {
-    fn committed(&self) -> Option<Arc<CommittedIngress>> {
-        Some(self.0.borrow().as_ref()?.published.borrow().demand.clone())
-    }
-}
+use crate::withdrawal::PendingWithdrawals;
 
 /// Empties the slot however a term ends.
 struct FilledSlot<'a>(&'a LeaderSlot);
@@ -297,24 +252,5 @@ impl IngressNode {
             },
             () = has_ended => StatusCode::MISDIRECTED_REQUEST.into_response(),
         }
-    }
-}
-
-impl IngressLeader {
-    /// Returns the progress of each node that serves and is not known to be down.
-    pub fn progress(&self, state: &WorkState) -> Vec<NodeProgress> {
-        let (published, reports) = (self.published.borrow().clone(), self.reports.borrow());
-        let is_up = |id: &&WorkId| {
-            state
-                .get::<WorkNode>(id)
-                .is_some_and(|node| node.status != WorkNodeStatus::Down)
-        };
-        let progress = |id| {
-            reports
-                .get(id)
-                .map(|received| received.progress.clone())
-                .unwrap_or_default()
-        };
-        published.view.servers.iter().filter(is_up).map(progress).collect()
     }
 }

@@ -24,6 +24,7 @@ mod service;
 pub mod serving;
 mod settings;
 mod status;
+mod term;
 mod view;
 mod withdrawal;
 

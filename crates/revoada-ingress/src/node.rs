@@ -11,9 +11,9 @@ use tokio::sync::watch;
 
 use crate::certificates::IngressCertificates;
 use crate::floating::FloatingAddress;
-use crate::leader::LeaderSlot;
 use crate::message::VersionedView;
 use crate::serving::IngressServing;
+use crate::term::LeaderSlot;
 
 /// The feature level from which a cluster can have an ingress.
 const INGRESS: FeatureLevel = FeatureLevel::up_to(7);

@@ -15,12 +15,12 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use crate::failure::IngressFailure;
-use crate::leader::IngressLeader;
 use crate::limits::{SETTINGS_WAIT_MAX, STATUS_WAIT_MAX};
 use crate::message::{STATUS, read_json};
 use crate::node::IngressNode;
 use crate::settings::IngressSettings;
 use crate::status::{IngressPreview, IngressStatus, RouteStatus};
+use crate::term::IngressLeader;
 use crate::view::{IngressView, row_of};
 
 /// The operations that only administrators may ask for.
@@ -207,6 +207,11 @@ impl IngressNode {
             for traffic in reports.values().filter_map(|received| received.report.traffic.get(&id)) {
                 route.requests += traffic.requests;
                 route.errors += traffic.errors;
+            }
+            let start = format!("the route {id} ");
+            let mut of_proxies = reports.values().flat_map(|received| &received.report.problems);
+            if let Some(problem) = of_proxies.find_map(|problem| problem.strip_prefix(&start)) {
+                route.problem = Some(problem.to_owned());
             }
             if published.view.hosts.contains_key(&route.host) && route.protocol == "https" {
                 // A new host may not have a record yet.

@@ -13,9 +13,9 @@ use tokio_util::sync::CancellationToken;
 use crate::certificates::IngressCertificates;
 use crate::demand::EdgeParts;
 use crate::floating::FloatingAddress;
-use crate::leader::LeaderSlot;
 use crate::node::{IngressNode, IngressParts};
 use crate::serving::{IngressServing, ServingSettings};
+use crate::term::LeaderSlot;
 
 const NAME: &str = "ingress";
 

@@ -19,7 +19,7 @@ use revoada_scheduler::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::endpoints::{EndpointFinder, ServiceEndpoints};
+use crate::endpoints::{EndpointFinder, FormerRoute, ServiceEndpoints};
 use crate::settings::IngressSettings;
 use crate::status::{IngressStatus, RouteProblem, RouteStatus};
 
@@ -70,6 +70,7 @@ impl IngressView {
             Ipv6Addr::UNSPECIFIED.into()
         };
         let mut builder = ViewBuilder {
+            state,
             record,
             finder: EndpointFinder::new(state),
             former_routes: RefCell::default(),
@@ -134,6 +135,7 @@ impl IngressView {
 }
 
 struct ViewBuilder<'a> {
+    state: &'a WorkState,
     record: &'a IngressRecord,
     finder: EndpointFinder<'a>,
     /// The routes of older versions that still have replicas, by the index that created each version.
@@ -178,7 +180,7 @@ fn counted(endpoints: ServiceEndpoints, row: &mut RouteStatus) -> Vec<proxy::Rep
 
 impl ViewBuilder<'_> {
     /// Asks the routes of an older version. A replica keeps serving on its port while an update changes that.
-    fn ask_former(&self, version: &JobVersion, ask: &dyn Fn(&RouteSet) -> Option<BackendPort>) -> Option<BackendPort> {
+    fn ask_former(&self, version: &JobVersion, ask: &dyn Fn(&RouteSet) -> FormerRoute) -> FormerRoute {
         let (mut known, key) = (
             self.former_routes.borrow_mut(),
             (version.job.id.clone(), version.indexes.create),
@@ -247,7 +249,12 @@ impl ViewBuilder<'_> {
                         RouteHost::InDomain(name) | RouteHost::Local(name) => row.host.starts_with(name),
                         host => **host == route.host,
                     });
-                    ports.next().map(|(_, port)| port.clone())
+                    let newest = self.state.routes_asked_by(owner);
+                    FormerRoute {
+                        port: ports.next().map(|(_, port)| port.clone()),
+                        was_protected: newest
+                            .is_some_and(|newest| routes.protects_more_than(newest, &route.host, &target.service)),
+                    }
                 };
                 let former = |version: &JobVersion| self.ask_former(version, &in_former);
                 let endpoints =
@@ -364,7 +371,10 @@ impl ViewBuilder<'_> {
                 .ports
                 .iter()
                 .find(|old| (old.published, &old.service) == (port.published, &port.service));
-            old.map(|old| BackendPort::Number(old.target))
+            FormerRoute {
+                port: old.map(|old| BackendPort::Number(old.target)),
+                was_protected: false,
+            }
         };
         let former = |version: &JobVersion| self.ask_former(version, &in_former);
         let endpoints = self.finder.of_route(

@@ -14,6 +14,7 @@ mod image_digests;
 mod image_names;
 mod images;
 mod ingress_resources;
+mod ingress_submission;
 mod leader;
 mod limits;
 mod message;

@@ -22,7 +22,7 @@ use revoada_store::{
     WatchStream,
 };
 
-use crate::ingress_resources::IngressSubmission;
+use crate::ingress_submission::IngressSubmission;
 use crate::leader::LeaderSettings;
 use crate::message::{ResourceJob, encode, path, post, read_body, read_json};
 use crate::pod_services::AppliedServices;

@@ -21,13 +21,15 @@ const BOOKKEEPING_DOMAINS: [&str; 9] = [
     "external-dns.kubernetes.io",
 ];
 /// Further annotations that change nothing about a request.
-const HARMLESS_ANNOTATIONS: [&str; 5] = [
-    "kubernetes.io/ingress.class",
+const HARMLESS_ANNOTATIONS: [&str; 4] = [
     "kubernetes.io/tls-acme",
     "kubernetes.io/change-cause",
     "kubernetes.io/description",
     "ingressclass.kubernetes.io/is-default-class",
 ];
+
+/// The classes that mean a cluster's ordinary ingress. Any other, such as `nginx-internal`, may be one for a private network.
+const CLASSES: [&str; 3] = ["revoada", "traefik", "nginx"];
 
 fn is_bookkeeping(key: &str) -> bool {
     let domain = key.split_once('/').map_or("", |(domain, _)| domain);
@@ -76,7 +78,11 @@ impl IngressOptions {
         let of_tls =
             || (items(&spec["tls"]).iter()).find_map(|tls| unknown_key(tls, "spec.tls", &["hosts", "secretName"]));
         let of_spec = unknown_key(spec, "spec", &["ingressClassName", "defaultBackend", "tls", "rules"]);
-        options.blocked = options.blocked.or(of_spec).or_else(of_tls);
+        let class = spec["ingressClassName"]
+            .as_str()
+            .filter(|class| !CLASSES.contains(class));
+        let of_class = class.map(|class| format!("the class {class:.100} is not known; use revoada, or leave it out"));
+        options.blocked = options.blocked.or(of_class).or(of_spec).or_else(of_tls);
         options
     }
 
@@ -84,6 +90,7 @@ impl IngressOptions {
     fn take(&mut self, key: &str, value: &str) -> bool {
         let traefik = key.strip_prefix("traefik.ingress.kubernetes.io/router.");
         match (traefik, key.strip_prefix("nginx.ingress.kubernetes.io/"), value) {
+            (.., class) if key == "kubernetes.io/ingress.class" => return CLASSES.contains(&class),
             (Some("entrypoints"), _, names) => match schemes_of(names.split(',').map(str::trim)) {
                 Ok((http, https)) => (self.keeps_http, self.has_tls) = (http && https, self.has_tls || https),
                 Err(_) => return false,

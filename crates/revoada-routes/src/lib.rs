@@ -11,7 +11,6 @@
 mod host;
 mod kubernetes;
 mod plan;
-mod precedence;
 mod route;
 #[cfg(test)]
 mod tests;
@@ -74,6 +73,9 @@ pub fn routes_of(source: RouteSource<'_>) -> RouteSet {
         RouteSource::Services(services) => {
             services.iter().for_each(|service| x_ports::read(service, &mut set));
             traefik::read(services, &mut set);
+            for service in services {
+                x_ports::add_local_name(service, &mut set);
+            }
         }
         RouteSource::Ingress(ingress) => kubernetes::read(ingress, &mut set),
     }

@@ -3,12 +3,13 @@
 //! Whoever asked first keeps a host, a path or a port. So each owner's [`RouteClaims`] remember since when it has asked for
 //! each of them, and everything else is derived.
 
+mod precedence;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::precedence;
 use crate::route::{HttpRoute, PortRoute, PublishedPort, RouteAction, RouteHost, RoutePath, RouteSet};
 
 /// The job or the Ingress that asks for routes.

@@ -357,7 +357,11 @@ impl RouteSet {
 
     /// Returns its notes, and the reasons why routes answer 503.
     pub fn warnings(&self) -> Vec<String> {
-        let of_routes = self.http.iter().filter_map(|route| match &route.action {
+        let written = self
+            .http
+            .iter()
+            .filter(|route| !matches!(route.host, RouteHost::Local(_)));
+        let of_routes = written.filter_map(|route| match &route.action {
             RouteAction::Block(reason) => Some(format!("{}: the route answers 503: {reason}", route.place)),
             RouteAction::BlockHost(reason) => Some(format!(
                 "{}: all requests for {} get 503: {reason}",
@@ -369,6 +373,22 @@ impl RouteSet {
         let mut seen = BTreeSet::new();
         let all = self.notes.iter().cloned().chain(of_routes);
         all.filter(|warning| seen.insert(warning.clone())).collect()
+    }
+
+    /// Returns true if it protects a path of a service on this host, and a newer set does not.
+    pub fn protects_more_than(&self, newer: &Self, host: &RouteHost, service: &str) -> bool {
+        let own = || {
+            self.http
+                .iter()
+                .filter(|route| route.host == *host && route.service == service)
+        };
+        let is_served = |path: &RoutePath| own().any(|route| route.path == *path && route.blocked().is_none());
+        let is_kept = |path: &RoutePath| {
+            let mut routes = newer.http.iter();
+            routes.any(|route| route.host == *host && route.is_guarded() && route.path.covers(path))
+        };
+        let mut guarded = own().filter(|route| route.is_guarded());
+        guarded.any(|route| !is_kept(&route.path) && (route.blocked().is_none() || !is_served(&route.path)))
     }
 
     /// Returns true if it asks for nothing, and has nothing to report.

@@ -439,3 +439,49 @@ fn huge_input_is_refused_as_a_whole() {
     let set = routes(&many.iter().map(String::as_str).collect::<Vec<_>>());
     assert!(set.http.is_empty() && set.mistakes[0].contains("more than 2000"));
 }
+
+#[test]
+fn no_other_name_of_a_service_leads_around_a_protection() {
+    let rules = RouteRules {
+        is_local: true,
+        ..RouteRules::default()
+    };
+    for rule in ["Host(`a.x.test`)", "Host(`*.x.test`)", "HostRegexp(`b.test|a.x.test`)"] {
+        let rule = format!("routers.r.rule={rule} && PathPrefix(`/admin`)");
+        let set = routes(&["a.x.test:80", &rule, "routers.r.middlewares=auth@file"]);
+        let plan = plan(&[("default/shop", set)], &rules);
+        for host in ["a.x.test", "web.shop.localhost"] {
+            let mut own = plan.http.iter().filter(|one| one.route.host.name() == host);
+            assert!(
+                own.any(|one| one.route.blocked().is_some() && one.route.https),
+                "{rule}: {host}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_version_that_drops_a_protection_is_recognized() {
+    let (rule, host) = ("routers.r.rule=Host(`a.test`)", RouteHost::Name("a.test".to_owned()));
+    let guarded = routes(&[
+        rule,
+        "routers.r.middlewares=m",
+        "middlewares.m.ipallowlist.sourcerange=::1",
+    ]);
+    let open = routes(&[rule]);
+    assert!(guarded.protects_more_than(&open, &host, "web"));
+    assert!(!guarded.protects_more_than(&guarded, &host, "web") && !open.protects_more_than(&guarded, &host, "web"));
+}
+
+#[test]
+fn an_ingress_of_another_class_is_blocked() {
+    for (class, is_blocked) in [("nginx", false), ("nginx-internal", true)] {
+        let rules = [rule("a.test", "/", "Prefix")];
+        let by_key = ingress(json!({}), json!({"ingressClassName": class, "rules": rules}));
+        let by_annotation = ingress(json!({"kubernetes.io/ingress.class": class}), json!({"rules": rules}));
+        assert_eq!(
+            [by_key, by_annotation].map(|set| set.http[0].blocked().is_some()),
+            [is_blocked; 2]
+        );
+    }
+}

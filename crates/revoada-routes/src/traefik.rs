@@ -309,7 +309,7 @@ impl RouterReader<'_> {
         route.action = RouteAction::BlockHost(format!("the rule cannot be read: {reason}"));
         let hosts = rule::mentioned_hosts(&written).into_iter().map(RouteHost::Name);
         let mut hosts: BTreeSet<RouteHost> = hosts.collect();
-        if hosts.is_empty() {
+        if hosts.is_empty() || rule::may_match_other_hosts(&written) {
             hosts.insert(RouteHost::Any);
         }
         set.http
@@ -332,10 +332,11 @@ pub(crate) fn read(services: &[RoutedService], set: &mut RouteSet) {
         }
     }
     spread_hostless_routes(set);
+    spread_guarded_wildcards(set);
 }
 
 /// Copies each route without a host to the hosts of its job, where Traefik would match it too. A rule that is unreadable and
-/// names no host blocks only the hosts of its own service.
+/// may match any host blocks only the hosts of its own service.
 fn spread_hostless_routes(set: &mut RouteSet) {
     let (hostless, named): (Vec<_>, Vec<_>) = set.http.drain(..).partition(|route| route.host == RouteHost::Any);
     set.http.clone_from(&named);
@@ -347,14 +348,34 @@ fn spread_hostless_routes(set: &mut RouteSet) {
         let affected = named
             .iter()
             .filter(|other| !is_unreadable || other.service == route.service);
-        let hosts: BTreeSet<&RouteHost> = affected.map(|other| &other.host).collect();
+        let mut hosts: BTreeSet<&RouteHost> = affected.map(|other| &other.host).collect();
         if let (true, Some(reason)) = (is_unreadable && hosts.is_empty(), route.blocked()) {
             set.notes.push(format!("{}: there is no route: {reason}", route.place));
+        }
+        for own in named.iter().filter(|other| is_unreadable && other.place == route.place) {
+            hosts.remove(&own.host);
         }
         let hosts = hosts
             .into_iter()
             .cloned()
             .chain((!is_unreadable).then_some(RouteHost::Any));
         set.http.extend(hosts.map(|host| HttpRoute { host, ..route.clone() }));
+    }
+}
+
+/// Copies each route that protects a wildcard to the names of its job that the wildcard matches. The ingress looks only at the
+/// routes of the most specific host.
+fn spread_guarded_wildcards(set: &mut RouteSet) {
+    let names: BTreeSet<RouteHost> = set.http.iter().map(|route| route.host.clone()).collect();
+    let is_guarded_wildcard = |route: &&HttpRoute| route.host.name().starts_with("*.") && route.is_guarded();
+    for route in set.http.iter().filter(is_guarded_wildcard).cloned().collect::<Vec<_>>() {
+        let parent = |host: &RouteHost| host.name().split_once('.').map(|(_, parent)| parent.to_owned());
+        let matched = names
+            .iter()
+            .filter(|host| **host != route.host && parent(host) == parent(&route.host));
+        if !set.is_full() {
+            set.http
+                .extend(matched.cloned().map(|host| HttpRoute { host, ..route.clone() }));
+        }
     }
 }

@@ -101,7 +101,6 @@ impl<'a> PortEntry<'a> {
 
 /// Adds the routes and ports of a service's entries.
 pub(crate) fn read(service: &RoutedService, set: &mut RouteSet) {
-    let (mut alias, mut has_default_host) = (None, false);
     for entry in &service.ports {
         if set.is_full() {
             return;
@@ -109,7 +108,6 @@ pub(crate) fn read(service: &RoutedService, set: &mut RouteSet) {
         let place = format!("{}: {entry:.300}", service.place);
         match PortEntry::parse(entry) {
             Ok(PortEntry::Web { host, target, https }) => {
-                has_default_host |= host.is_none();
                 let host = host.map_or_else(|| RouteHost::InDomain(service.default_host.clone()), RouteHost::Name);
                 let action = RouteAction::Forward(RouteBackend {
                     service: service.name.clone(),
@@ -128,7 +126,6 @@ pub(crate) fn read(service: &RoutedService, set: &mut RouteSet) {
                     set.mistakes
                         .push(format!("{place}: its host is that of {} already", rival.place));
                 }
-                alias.get_or_insert_with(|| route.clone());
                 set.http.push(route);
             }
             Ok(PortEntry::Forwarded { published, target }) => set.ports.push(PortRoute {
@@ -142,9 +139,31 @@ pub(crate) fn read(service: &RoutedService, set: &mut RouteSet) {
             Err(error) => set.mistakes.push(format!("{place}: {error}")),
         }
     }
-    set.http
-        .extend(alias.filter(|_| !has_default_host).map(|first| HttpRoute {
+}
+
+/// Gives a service whose entries all name their hosts a further name for a local cluster. That name gets all of the job's routes
+/// for the first of those hosts, so the same paths are protected.
+pub(crate) fn add_local_name(service: &RoutedService, set: &mut RouteSet) {
+    let host_of = |entry: &String| match PortEntry::parse(entry) {
+        Ok(PortEntry::Web { host, .. }) => Some(host),
+        _ => None,
+    };
+    let hosts: Option<Vec<String>> = service.ports.iter().filter_map(host_of).collect();
+    let Some(first) = hosts
+        .and_then(|hosts| hosts.into_iter().next())
+        .filter(|_| !set.is_full())
+    else {
+        return;
+    };
+    let original = RouteHost::Name(first);
+    let copies = set
+        .http
+        .iter()
+        .filter(|route| route.host == original)
+        .map(|route| HttpRoute {
             host: RouteHost::Local(service.default_host.clone()),
-            ..first
-        }));
+            ..route.clone()
+        });
+    let copies: Vec<_> = copies.collect();
+    set.http.extend(copies);
 }

@@ -5,19 +5,15 @@
 
 mod sources;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use revoada_core::go_syntax::SECOND_NS;
-use revoada_core::host_port::HostAndPort;
 use revoada_routes::{OwnerKind, RouteClaims, RouteOwner};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 pub use self::sources::routes_of_job;
-use crate::{
-    Allocation, DesiredStatus, NamespacedName, RecordIndexes, StringMap, WorkId, WorkNode, WorkNodeStatus, WorkState,
-};
+use crate::{NamespacedName, RecordIndexes, StringMap, WorkId};
 
 /// The longest time for which a stop waits for the ingress. The leader's ingress ends the wait earlier.
 pub const WITHDRAWAL_NS_MAX: u64 = 40 * SECOND_NS;
@@ -109,13 +105,6 @@ impl AllocationIngress {
     }
 }
 
-impl Allocation {
-    /// Returns true if its node should stop its tasks now.
-    pub fn is_due_to_stop(&self) -> bool {
-        self.desired == DesiredStatus::Stop && self.ingress.withdrawn_ns.is_none()
-    }
-}
-
 /// A change of the records of the ingress.
 #[derive(Debug, Clone)]
 pub enum IngressCommand {
@@ -135,49 +124,5 @@ pub fn route_owner(kind: OwnerKind, key: &NamespacedName) -> RouteOwner {
         namespace: key.namespace.clone(),
         kind,
         name: key.name.clone(),
-    }
-}
-
-impl WorkState {
-    /// Returns the settings of the ingress, if it is enabled.
-    pub fn ingress(&self) -> Option<&Arc<IngressRecord>> {
-        self.get::<IngressRecord>(&()).filter(|settings| settings.is_enabled)
-    }
-
-    /// Returns true if the ingress is enabled.
-    pub fn has_ingress(&self) -> bool {
-        self.ingress().is_some()
-    }
-
-    /// Returns the addresses at which a group asks to be served by the ingress, as `HOST:PORT`. Any trusted node would do as
-    /// the host of a TCP or UDP port.
-    pub fn ingress_addresses(&self, job: &NamespacedName, group: &str) -> Vec<String> {
-        let Some((settings, routes)) = self
-            .ingress()
-            .zip(self.routes_asked_by(&route_owner(OwnerKind::Job, job)))
-        else {
-            return Vec::new();
-        };
-        let served = routes
-            .http
-            .iter()
-            .filter(|route| route.service == group && route.blocked().is_none());
-        let of_routes = served.filter_map(|route| {
-            let port = if route.https {
-                settings.https_port
-            } else {
-                settings.http_port
-            };
-            Some((route.host.complete(&settings.domain, settings.is_local)?, port))
-        });
-        let mut servers = self.all::<WorkNode>().filter(|node| node.trusted && !node.witness);
-        let server = servers.find(|node| node.status == WorkNodeStatus::Ready);
-        let ports = routes.ports.iter().filter(|port| port.service == group);
-        let of_ports = ports.filter_map(|port| Some((server?.fingerprint.address.clone(), port.published.number)));
-        let addresses = of_routes
-            .chain(of_ports)
-            .map(|(host, port)| HostAndPort { host: &host, port }.to_string());
-        let mut seen = BTreeSet::new();
-        addresses.filter(|address| seen.insert(address.clone())).collect()
     }
 }

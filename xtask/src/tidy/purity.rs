@@ -23,6 +23,7 @@ const RULES: &[ForbiddenNamesRule] = &[
     ForbiddenNamesRule {
         below: &[
             "crates/revoada-core/",
+            "crates/revoada-routes/",
             "crates/revoada-scheduler/",
             "crates/revoada-mirror/",
         ],

@@ -147,19 +147,21 @@ fn a_route_without_a_port_takes_the_only_one_that_listens() {
 
 #[test]
 fn a_tag_leads_to_a_port_of_the_machine_only_if_its_task_owns_that() {
-    for (driver, port, expected) in [
-        ("docker", "80", Some(6_000)),
-        ("docker", "${NOMAD_PORT_http}", Some(6_000)),
-        ("docker", "22", None),
-        ("raw_exec", "8000", Some(8_000)),
-        ("raw_exec", "7100", None),
+    for (driver, mapped, port, expected) in [
+        ("docker", "http", "80", Some(6_000)),
+        ("docker", "http", "${NOMAD_PORT_http}", Some(6_000)),
+        ("docker", "http", "22", None),
+        ("raw_exec", "", "8000", Some(8_000)),
+        ("raw_exec", "", "7100", None),
+        ("raw_exec", "", "443", None),
+        ("docker", "", "80", None),
     ] {
         let tags = [
             "traefik.http.routers.r.rule=Host(`a.test`)".to_owned(),
             format!("traefik.http.services.s.loadbalancer.server.port={port}"),
         ];
         let group = json!({
-            "Name": "web", "Count": 1, "Tasks": [{"Name": "web", "Driver": driver}],
+            "Name": "web", "Count": 1, "Tasks": [{"Name": "web", "Driver": driver, "Config": {"ports": [mapped]}}],
             "Networks": [{"ReservedPorts": [{"Label": "http", "Value": 6_000, "To": 80}]}],
             "Services": [{"Name": "web", "PortLabel": "http", "Tags": tags}],
         });

@@ -100,7 +100,7 @@ impl LeadingTerm {
             path::IMAGES => term.images(request.into_body()).await,
             path::RESOURCE => term.run_resource(request.into_body()).await,
             path::SERVICES => term.put_services(request.into_body()).await,
-            path::INGRESS => crate::ingress_resources::IngressSubmission::answer(&**term, request.into_body()).await,
+            path::INGRESS => crate::ingress_submission::IngressSubmission::answer(&**term, request.into_body()).await,
             other if other.starts_with(path::RELAY) => term.relay(node, request).await,
             other if other.starts_with(path::API) => return self.answer_user(request).await,
             _ => return StatusCode::FORBIDDEN.into_response(),

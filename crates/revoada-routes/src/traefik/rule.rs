@@ -53,6 +53,14 @@ pub(super) fn mentioned_hosts(rule: &str) -> Vec<String> {
     hosts.take(ALTERNATIVES_MAX).collect()
 }
 
+/// Returns true if an unreadable rule may also match hosts that it does not mention.
+pub(super) fn may_match_other_hosts(rule: &str) -> bool {
+    let rule = rule.to_ascii_lowercase().replace(char::is_whitespace, "");
+    ["hostregexp", "!host", "!(", "||"]
+        .iter()
+        .any(|sign| rule.contains(sign))
+}
+
 struct RuleReader<'a> {
     rest: &'a str,
 }

@@ -14,6 +14,13 @@ use crate::{
     WorkState, route_owner,
 };
 
+impl Allocation {
+    /// Returns true if its node should stop its tasks now.
+    pub fn is_due_to_stop(&self) -> bool {
+        self.desired == DesiredStatus::Stop && self.ingress.withdrawn_ns.is_none()
+    }
+}
+
 impl WorkState {
     /// Begins or ends the wait of an allocation that is about to be written.
     pub(super) fn note_withdrawal(&self, before: &Allocation, after: &mut Allocation) {

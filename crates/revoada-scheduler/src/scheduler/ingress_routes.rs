@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use revoada_core::host_port::HostAndPort;
 use revoada_routes::{
     OwnerKind, PublishedPort, RouteClaimant, RouteOwner, RoutePlan, RouteRules, RouteSet, RouteSource, parse_host,
     plan_routes, routes_of,
@@ -11,7 +12,7 @@ use revoada_routes::{
 use super::ports::ports_of;
 use crate::{
     AppliedIngress, IngressCommand, IngressRecord, JobRecord, JobSpec, JobVersion, NamespacedName, PortProtocol,
-    RouteRecord, WorkNode, WorkRefused, WorkState, route_owner, routes_of_job,
+    RouteRecord, WorkNode, WorkNodeStatus, WorkRefused, WorkState, route_owner, routes_of_job,
 };
 
 /// The most reasons in one refusal.
@@ -56,6 +57,48 @@ impl IngressRecord {
 }
 
 impl WorkState {
+    /// Returns the settings of the ingress, if it is enabled.
+    pub fn ingress(&self) -> Option<&Arc<IngressRecord>> {
+        self.get::<IngressRecord>(&()).filter(|settings| settings.is_enabled)
+    }
+
+    /// Returns true if the ingress is enabled.
+    pub fn has_ingress(&self) -> bool {
+        self.ingress().is_some()
+    }
+
+    /// Returns the addresses at which a group asks to be served by the ingress, as `HOST:PORT`. Any trusted node would do as
+    /// the host of a TCP or UDP port.
+    pub fn ingress_addresses(&self, job: &NamespacedName, group: &str) -> Vec<String> {
+        let Some((settings, routes)) = self
+            .ingress()
+            .zip(self.routes_asked_by(&route_owner(OwnerKind::Job, job)))
+        else {
+            return Vec::new();
+        };
+        let served = routes
+            .http
+            .iter()
+            .filter(|route| route.service == group && route.blocked().is_none());
+        let of_routes = served.filter_map(|route| {
+            let port = if route.https {
+                settings.https_port
+            } else {
+                settings.http_port
+            };
+            Some((route.host.complete(&settings.domain, settings.is_local)?, port))
+        });
+        let mut servers = self.all::<WorkNode>().filter(|node| node.trusted && !node.witness);
+        let server = servers.find(|node| node.status == WorkNodeStatus::Ready);
+        let ports = routes.ports.iter().filter(|port| port.service == group);
+        let of_ports = ports.filter_map(|port| Some((server?.fingerprint.address.clone(), port.published.number)));
+        let addresses = of_routes
+            .chain(of_ports)
+            .map(|(host, port)| HostAndPort { host: &host, port }.to_string());
+        let mut seen = BTreeSet::new();
+        addresses.filter(|address| seen.insert(address.clone())).collect()
+    }
+
     /// Returns the routes that a job or an Ingress asks for now.
     pub fn routes_asked_by(&self, owner: &RouteOwner) -> Option<&Arc<RouteSet>> {
         self.memory.routes.get(owner)
@@ -101,7 +144,7 @@ impl WorkState {
     }
 
     /// Returns the numbers of the ports that the ingress opens, or is asked to.
-    pub(crate) fn ports_of_ingress(&self) -> BTreeSet<u16> {
+    pub fn ports_of_ingress(&self) -> BTreeSet<u16> {
         let Some(settings) = self.ingress() else {
             return BTreeSet::new();
         };
@@ -134,6 +177,27 @@ impl WorkState {
             );
         }
         found
+    }
+
+    /// Describes those of some ports that the cluster has chosen for running allocations of other jobs.
+    fn drawn_ports_among(&self, wanted: &BTreeSet<PublishedPort>, job: &NamespacedName) -> BTreeSet<String> {
+        let numbers = wanted.iter().map(|port| port.number);
+        let numbers: BTreeSet<u16> = numbers
+            .filter(|number| crate::limits::DYNAMIC_PORTS.contains(number))
+            .collect();
+        let allocations = self.all::<crate::Allocation>().take_while(|_| !numbers.is_empty());
+        let others = allocations.filter(|one| one.job != *job && one.is_live());
+        let held = others.flat_map(|one| one.ports.iter().map(move |port| (one, port.value)));
+        let describe = |(one, number): (&Arc<crate::Allocation>, u16)| {
+            let other = route_owner(OwnerKind::Job, &one.job);
+            format!(
+                "the port {number} is in use by {other} on {}; choose another port",
+                one.node_name
+            )
+        };
+        held.filter(|(_, number)| numbers.contains(number))
+            .map(describe)
+            .collect()
     }
 
     fn derived_routes(&self, record: &RouteRecord) -> RouteSet {
@@ -237,6 +301,7 @@ impl WorkState {
                 one.port.published, one.owner
             )
         }));
+        reasons.extend(self.drawn_ports_among(&published, &key));
         // A proxy that had the port before the ingress may keep it.
         let former = before.map(|before| host_ports(&before.job)).unwrap_or_default();
         let taken = settings

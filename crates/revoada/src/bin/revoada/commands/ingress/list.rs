@@ -62,7 +62,7 @@ pub fn describe(context: &CommandContext, status: &IngressStatus) -> String {
     }
     let mut text = match status.routes.is_empty() {
         true => {
-            "there are no routes yet; give a service one with x-ports: [\"8080/https\"], and deploy it\n".to_owned()
+            "there are no routes yet; give a service one with x-ports: [\"8000/https\"], and deploy it\n".to_owned()
         }
         false => table.render(context.out.device()),
     };

@@ -123,11 +123,14 @@ fn groups_table(status: &JobReport) -> TextTable {
         let live = status
             .allocations_of(&group.name)
             .filter(|one| matches!(&*one.status, "pending" | "running"));
+        let ports: Vec<&PortReport> = live.flat_map(|one| &one.ports).collect();
+        let is_of_ingress = |address: &&String| ports.iter().all(|port| port.endpoint != **address);
+        let of_ingress = group.addresses.iter().filter(is_of_ingress).cloned();
         table.row([
             group.name.as_str().into(),
             format!("{healthy}/{}", group.desired).into(),
             words_cell(&group.images),
-            words_cell(live.flat_map(|one| &one.ports).map(PortReport::mapping)),
+            words_cell(of_ingress.chain(ports.iter().map(|port| port.mapping()))),
         ]);
     }
     table

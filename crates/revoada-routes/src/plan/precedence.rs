@@ -3,7 +3,7 @@
 //! Afterwards the longest matching path wins, so the ingress needs no priorities. Where two routes could take a request, the
 //! one that protects its service does.
 
-use crate::plan::PlannedRoute;
+use super::PlannedRoute;
 use crate::route::{HttpRoute, Middleware, RouteAction};
 
 /// Returns true if `winner` takes all requests of `loser` in the schemes that both have.
@@ -21,7 +21,7 @@ fn redirects_to_https(route: &HttpRoute) -> bool {
 }
 
 /// Settles the routes of one host.
-pub(crate) fn settle(routes: &mut Vec<PlannedRoute>) {
+pub(super) fn settle(routes: &mut Vec<PlannedRoute>) {
     let has_https = routes.iter().any(|planned| planned.route.https);
     let is_unreadable = |planned: &PlannedRoute| matches!(planned.route.action, RouteAction::BlockHost(_));
     if routes.iter().any(is_unreadable) {
