@@ -62,6 +62,7 @@ const TOOLS: &[SystemTool] = &[
 /// The programs that only the long tests need.
 pub const LONG_TOOLS: &[SystemTool] = &[
     SystemTool::new("pg_ctlcluster", "postgresql"),
+    SystemTool::new("nginx", "nginx-light"),
     SystemTool::new("sqlite3", "sqlite3"),
     SystemTool::new("keepalived", "keepalived"),
 ];

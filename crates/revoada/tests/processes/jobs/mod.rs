@@ -10,6 +10,7 @@ mod ingress;
 mod mirrors;
 mod mistakes;
 mod monitoring;
+mod network;
 mod nomad;
 mod pods;
 pub mod rig;

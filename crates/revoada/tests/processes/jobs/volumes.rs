@@ -10,11 +10,8 @@ use serde_json::Value;
 use super::JobsRig;
 use super::containers::{logged, with_podman};
 use super::rig::{declare_steady, printed, succeeds};
-use crate::released::programs::released_program;
+use crate::released::programs::{V0_7_0, released_program};
 use crate::support::{Hosts, PATIENCE, left_out, missing, not_run, until};
-
-/// The commit of version 0.7.0.
-const V0_7_0: &str = "68dfed06";
 
 /// Returns a Compose service that adds a letter to a file in each of these folders at each start, and prints them.
 fn service(name: &str, folders: &str, keys: &str) -> String {

@@ -12,6 +12,8 @@ use crate::support::left_out;
 
 /// The commit of version 0.1.0.
 pub const V0_1_0: &str = "43ec310";
+/// The commit of version 0.7.0.
+pub const V0_7_0: &str = "68dfed06";
 
 /// The folder with `COMMIT/revoada.zst` for each version, from the root of the checkout.
 const BESIDE_CHECKOUT: &str = "../shared/released";

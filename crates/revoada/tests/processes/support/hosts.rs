@@ -156,6 +156,12 @@ impl Hosts {
         self.rules(&[drops(&[host], &others, "")]);
     }
 
+    /// Drops every packet of a protocol, such as `udp`, between all hosts.
+    pub fn block(&self, protocol: &str) {
+        let all: Vec<usize> = (0..self.count).collect();
+        self.rules(&[drops(&all, &all, &format!("ip protocol {protocol} "))]);
+    }
+
     /// Drops so many of a hundred frames, whosever they are.
     pub fn lose(&self, percent: u32) {
         let all: Vec<usize> = (0..self.count).collect();
