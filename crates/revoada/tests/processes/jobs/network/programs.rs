@@ -195,16 +195,22 @@ async fn containers_of_version_0_7_keep_running_and_reach_those_with_addresses()
     }
     rig.start().await;
     let mut file = json!({"name": "shop", "services": {"db": service(1, SERVERS, json!({}))}});
-    rig.file("compose.yaml", &file.to_string());
-    let apply = rig.command(0, &["apply", "-f", "compose.yaml"]);
-    let mut old_apply = Command::new(&released);
-    succeeds(
-        old_apply
-            .args(apply.get_args())
-            .current_dir(rig.cluster.path())
-            .output()
-            .unwrap(),
-    );
+    // The new command would state the networks of `db`, which replaces it.
+    let apply_as_before = |rig: &JobsRig, file: &serde_json::Value| {
+        rig.file("compose.yaml", &file.to_string());
+        let (apply, mut command) = (
+            rig.command(0, &["apply", "-f", "compose.yaml"]),
+            Command::new(&released),
+        );
+        succeeds(
+            command
+                .args(apply.get_args())
+                .current_dir(rig.cluster.path())
+                .output()
+                .unwrap(),
+        );
+    };
+    apply_as_before(&rig, &file);
     let db = TestContainer::find(&rig, 1, "db").await;
     for node in 0..3 {
         rig.cluster.nodes[node].stop().await;
@@ -217,9 +223,9 @@ async fn containers_of_version_0_7_keep_running_and_reach_those_with_addresses()
         output.status.success().then_some(()).ok_or(printed(&output))
     })
     .await;
+    assert_eq!(db.run("echo alive"), "alive");
     file["services"]["fresh"] = service(0, SERVERS, json!({}));
-    rig.file("compose.yaml", &file.to_string());
-    rig.revoada(0, &["apply", "-f", "compose.yaml"]);
+    apply_as_before(&rig, &file);
     let fresh = TestContainer::find(&rig, 0, "fresh").await;
     fresh
         .expect("timeout 5 wget -qO- http://db/cgi-bin/client", "client=")
