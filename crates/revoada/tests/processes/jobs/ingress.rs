@@ -159,6 +159,8 @@ async fn a_trial_cluster_serves_https_labels_and_ports_until_the_ingress_is_disa
 }
 
 /// Every request takes half a second, and a replica dies at its signal. So a stop that comes too early fails requests.
+///
+/// The server's listen queue has nine places. With SYN cookies, its kernel would reset some POSTs of a burst by itself.
 fn slow_service(version: u32) -> String {
     let script = r#"printf '#!/bin/sh\nread -n 4 body; sleep 0.5; echo Content-Length: 4; echo; echo -n $$body'"#;
     format!(
@@ -174,6 +176,7 @@ services:
     environment: {{VERSION: '{version}'}}
     x-ports: ["shop.test:8000/http", "v{version}.test:8000/http"]
     x-revoada: {{image_volumes: discard}}
+    sysctls: {{net.ipv4.tcp_syncookies: 0}}
     stop_signal: SIGKILL
     restart: always
     deploy: {{replicas: 2, update_config: {{monitor: 1s, order: {}}}}}
@@ -269,40 +272,58 @@ async fn until_served(rig: &JobsRig) {
     .await;
 }
 
+fn deploy(rig: &JobsRig, version: u32) {
+    rig.file("compose.yaml", &slow_service(version));
+    rig.revoada(0, &["deploy"]);
+}
+
+/// Starts three nodes whose ingresses serve the slow service.
+async fn serving_cluster(hosts: &Hosts) -> JobsRig {
+    let mut rig = JobsRig::prepare_on_as(hosts, "quorum-3m", declare_steady);
+    with_podman(&mut rig);
+    rig.start().await;
+    rig.revoada(0, &["ingress", "enable", "--yes"]);
+    deploy(&rig, 0);
+    until_served(&rig).await;
+    rig
+}
+
 #[tokio::test]
 #[ignore = "long: cargo xtask test --long"]
-async fn twenty_deploys_an_upgrade_a_drain_and_a_lost_majority_fail_no_request() {
+async fn twenty_deploys_fail_no_request() {
     if let Some(why) = lacks_tools() {
         return not_run("jobs::ingress", &why);
     }
     let hosts = Hosts::new(3);
-    let mut rig = JobsRig::prepare_on_as(&hosts, "quorum-3m", declare_steady);
-    with_podman(&mut rig);
-    rig.start().await;
-    rig.revoada(0, &["ingress", "enable", "--yes"]);
-    let deploy = |rig: &JobsRig, version| {
-        rig.file("compose.yaml", &slow_service(version));
-        rig.revoada(0, &["deploy"]);
-    };
-    deploy(&rig, 0);
-    until_served(&rig).await;
-
+    let rig = serving_cluster(&hosts).await;
     let clients = PostingClients::start(&hosts, 64, &[0, 1, 2]);
     (1..=20).for_each(|version| deploy(&rig, version));
     clients.finish("20 deploys");
+}
+
+#[tokio::test]
+#[ignore = "long: cargo xtask test --long"]
+async fn upgrades_a_drain_and_a_lost_majority_fail_no_request() {
+    if let Some(why) = lacks_tools() {
+        return not_run("jobs::ingress", &why);
+    }
+    let hosts = Hosts::new(3);
+    let mut rig = serving_cluster(&hosts).await;
 
     let clients = PostingClients::start(&hosts, 64, &[0, 1, 2]);
-    let next: PathBuf = rig.cluster.path().join("revoada-next");
-    fs::copy(program(), &next).unwrap();
-    for node in 0..3 {
-        rig.cluster.nodes[node].stop().await;
-        rig.cluster.nodes[node].program = Some(next.display().to_string());
-        rig.cluster.nodes[node].start();
-        rig.all_are_ready().await;
-        until_served(&rig).await;
+    for upgrade in 1..=3 {
+        let next: PathBuf = rig.cluster.path().join(format!("revoada-{upgrade}"));
+        fs::copy(program(), &next).unwrap();
+        for node in 0..3 {
+            rig.cluster.nodes[node].stop().await;
+            rig.cluster.nodes[node].program = Some(next.display().to_string());
+            rig.cluster.nodes[node].start();
+            rig.all_are_ready().await;
+            until_served(&rig).await;
+        }
     }
-    deploy(&rig, 21);
-    clients.finish("an upgrade");
+    deploy(&rig, 1);
+    clients.finish("three upgrades");
 
     let clients = PostingClients::start(&hosts, 64, &[0, 1, 2]);
     let busy = rig.runs(0, "shop", 2).await.remove(0);
