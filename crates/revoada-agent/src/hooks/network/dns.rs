@@ -73,6 +73,12 @@ impl DnsZone<'_> {
                     if is_own { 0 } else { turn },
                 )
             }
+            // A name such as `mail.example.com` may have MX and TXT records outside. Its AAAA records would lead elsewhere.
+            Some(_)
+                if question.qtype != QTYPE::TYPE(TYPE::AAAA) && name.contains('.') && !self.is_authority_for(&name) =>
+            {
+                return DnsOutcome::Forward;
+            }
             Some(_) => reply_to(&query, RCODE::NoError, &[], transport, 0),
             None if self.is_authority_for(&name) => reply_to(&query, RCODE::NameError, &[], transport, 0),
             None => return DnsOutcome::Forward,

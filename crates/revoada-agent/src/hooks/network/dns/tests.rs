@@ -38,6 +38,7 @@ impl SampleZone {
             ("tasks.db", 2..4),
             ("tasks.idle", 0..0),
             ("own", 9..11),
+            ("mail.example.com", 4..5),
             ("many", 0..200),
         ];
         let names = names.map(|(name, numbers)| (name.to_owned(), numbers.map(replica).collect()));
@@ -99,6 +100,9 @@ fn known_names_are_answered_in_any_case_and_others_are_forwarded() {
         ("7.0.221.10.in-addr.arpa", TYPE::PTR, 0, "Forward"),
         ("mycluster.local", TYPE::A, 0, "Forward"),
         ("db.example", TYPE::A, 0, "Forward"),
+        ("db", TYPE::MX, 0, "NoError []"),
+        ("mail.example.com", TYPE::AAAA, 0, "NoError []"),
+        ("mail.example.com", TYPE::MX, 0, "Forward"),
     ] {
         assert_eq!(zone.ask(name, kind, turn), expected, "{name}");
     }
