@@ -1,5 +1,5 @@
-//! The leader's and the kubelets' client for the cluster's own Kubernetes API: JSON over HTTP, on one persistent
-//! connection.
+//! The leader's and the kubelets' client for the cluster's own Kubernetes API: JSON over HTTP, on persistent
+//! connections.
 //!
 //! It connects directly to an API server. The machine's local endpoint is for other clients, and another program may
 //! have its address.
@@ -11,6 +11,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Limited};
+use hyper::body::Incoming;
 use hyper::client::conn::http1::SendRequest;
 use hyper::header::{ACCEPT, CONTENT_TYPE, HOST};
 use hyper::{Method, Request, StatusCode};
@@ -26,8 +27,11 @@ use tokio_rustls::TlsConnector;
 
 use super::keys::{ADMINISTRATORS, CertificateSubject, KeysError, KubernetesKeys};
 use super::proxy::{self, ApiServerAddresses};
+use super::{KubernetesHost, keeper};
 
 const JSON: &str = "application/json";
+/// Maximum number of idle connections of a client. A watch has its own.
+const IDLE_CONNECTIONS_MAX: usize = 2;
 
 /// A request to the Kubernetes API failed.
 #[derive(Debug, thiserror::Error)]
@@ -71,6 +75,20 @@ pub(super) struct KubernetesClient {
 }
 
 impl KubernetesClient {
+    /// Creates an administrator's client, on a node that can decrypt the keys.
+    pub fn of_host(host: &KubernetesHost) -> Result<Self, KubernetesClientError> {
+        Self::new(&keeper::keys(host)?, host.servers.clone(), host.now())
+    }
+
+    /// Creates a client with the rights of this machine's kubelet; none until the leader has sent its credentials.
+    pub fn of_kubelet(host: &KubernetesHost) -> Result<Option<Self>, KubernetesClientError> {
+        let Some(credentials) = host.received.borrow().credentials.clone() else {
+            return Ok(None);
+        };
+        let credentials = &credentials.value;
+        Self::shown(&credentials.kubelet, &credentials.authority, host.servers.clone()).map(Some)
+    }
+
     /// Creates a client with an administrator's certificate that these keys sign, and that is valid for a day.
     pub fn new(
         keys: &KubernetesKeys,
@@ -100,7 +118,7 @@ impl KubernetesClient {
         Ok(Self {
             servers,
             tls: TlsConnector::from(tls),
-            connections: KeptConnections::new(1),
+            connections: KeptConnections::new(IDLE_CONNECTIONS_MAX),
         })
     }
 
@@ -147,16 +165,7 @@ impl KubernetesClient {
     ) -> Result<Value, KubernetesClientError> {
         let what = format!("{method} {path}");
         let silent = |error: &dyn std::fmt::Display| KubernetesClientError::Silent(format!("{what}: {error}"));
-        let request = Request::builder()
-            .method(method)
-            .uri(path)
-            .header(HOST, "kubernetes")
-            .header(ACCEPT, JSON)
-            .header(CONTENT_TYPE, kind)
-            .body(SentBody::whole(Bytes::from(
-                body.map(Value::to_string).unwrap_or_default(),
-            )))
-            .map_err(|error| silent(&error))?;
+        let request = request(method, path, kind, body).map_err(|error| silent(&error))?;
         let asked = async {
             let sent = self.connections.send(request, |_| None, || self.connect()).await;
             let head = sent.map_err(|failure| silent(&failure.into_cause()))?;
@@ -173,12 +182,27 @@ impl KubernetesClient {
             let parsed = task::blocking(move || serde_json::from_slice(&body)).await;
             return parsed.map_err(|error| silent(&error));
         }
-        let message: Value = serde_json::from_slice(&body).unwrap_or_default();
-        Err(KubernetesClientError::Refused {
-            what,
-            status,
-            message: message["message"].as_str().unwrap_or_default().to_owned(),
-        })
+        Err(refusal(what, status, &body))
+    }
+
+    /// Opens a watch, and returns the stream of its events: one line of JSON for each.
+    pub async fn watch(&self, path: &str) -> Result<Incoming, KubernetesClientError> {
+        let what = format!("GET {path}");
+        let silent = |error: &dyn std::fmt::Display| KubernetesClientError::Silent(format!("{what}: {error}"));
+        let request = request(Method::GET, path, JSON, None).map_err(|error| silent(&error))?;
+        let opened = async {
+            let sent = self.connections.send(request, |_| None, || self.connect()).await;
+            let response = sent.map_err(|failure| silent(&failure.into_cause()))?.response;
+            let status = response.status();
+            if status.is_success() {
+                return Ok(response.into_body());
+            }
+            let body = Limited::new(response.into_body(), limits::KUBERNETES_ANSWER_BYTES_MAX);
+            let body = body.collect().await.map_err(|error| silent(&error))?.to_bytes();
+            Err(refusal(what.clone(), status, &body))
+        };
+        let answered = timeout(limits::KUBERNETES_ANSWER_MAX, opened).await;
+        answered.map_err(|error| silent(&error))?
     }
 
     async fn connect(&self) -> Result<SendRequest<SentBody>, HttpFailure> {
@@ -193,6 +217,26 @@ impl KubernetesClient {
             Ok::<_, HttpCause>(http_client::open(stream, end).await?)
         };
         opened.await.map_err(HttpFailure::NotSent)
+    }
+}
+
+fn request(method: Method, path: &str, kind: &str, body: Option<&Value>) -> hyper::http::Result<Request<SentBody>> {
+    let body = Bytes::from(body.map(Value::to_string).unwrap_or_default());
+    Request::builder()
+        .method(method)
+        .uri(path)
+        .header(HOST, "kubernetes")
+        .header(ACCEPT, JSON)
+        .header(CONTENT_TYPE, kind)
+        .body(SentBody::whole(body))
+}
+
+fn refusal(what: String, status: StatusCode, body: &[u8]) -> KubernetesClientError {
+    let answer: Value = serde_json::from_slice(body).unwrap_or_default();
+    KubernetesClientError::Refused {
+        what,
+        status,
+        message: answer["message"].as_str().unwrap_or_default().to_owned(),
     }
 }
 

@@ -152,14 +152,9 @@ pub(super) async fn check_for_pods(host: Arc<KubernetesHost>) {
 
 /// Asks with the credentials of this machine's kubelet, which may read the Pods of its own node.
 async fn is_empty(host: &KubernetesHost) -> Result<bool, KubernetesClientError> {
-    let Some(credentials) = host.received.borrow().credentials.clone() else {
+    let Some(api) = KubernetesClient::of_kubelet(host)? else {
         return Ok(false);
     };
-    let api = KubernetesClient::shown(
-        &credentials.value.kubelet,
-        &credentials.value.authority,
-        host.servers.clone(),
-    )?;
     let name = &host.place.name;
     let node = api.get(&format!("/api/v1/nodes/{name}")).await?;
     if node["spec"]["unschedulable"] != true {

@@ -27,6 +27,7 @@ mod conditions;
 mod config;
 mod control_plane;
 mod dns;
+mod events;
 mod fencing;
 mod files;
 mod flags;
@@ -36,10 +37,12 @@ mod keeper;
 mod keys;
 mod kubeconfig;
 mod kubelet;
+mod leading;
 mod listeners;
 mod logs;
 mod machine;
 mod network;
+mod network_policies;
 mod nodes;
 #[cfg(test)]
 mod pinned_file;
@@ -51,6 +54,7 @@ mod restores;
 mod routes;
 mod subsystem;
 mod users;
+mod watched;
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -310,6 +314,7 @@ impl Kubernetes {
                 beside.spawn(fencing::keep(running.clone()));
                 if !running.has_own_pod_network() {
                     beside.spawn(network::keep(running.clone()));
+                    beside.spawn(network_policies::keep(running.clone()));
                 }
             }
             tokio::select! {

@@ -249,7 +249,7 @@ fn change(node: &Value, record: &NodeRecord, pods: &str) -> Option<Value> {
 /// nobody can stop them, and Kubernetes has started others elsewhere. If some Pods have no controller, nothing is
 /// changed.
 pub(super) async fn empty(host: &KubernetesHost, name: &str) -> Result<PodsLeft, KubernetesClientError> {
-    let api = KubernetesClient::new(&keeper::keys(host)?, host.servers.clone(), host.now())?;
+    let api = KubernetesClient::of_host(host)?;
     match api.get(&format!("/api/v1/nodes/{name}")).await {
         // Its machine has no kubelet.
         Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => return Ok(PodsLeft::default()),
@@ -309,7 +309,7 @@ fn name_of(pod: &Value) -> String {
 
 /// Uncordons a node.
 pub(super) async fn open(host: &KubernetesHost, name: &str) -> Result<PodsLeft, KubernetesClientError> {
-    let api = KubernetesClient::new(&keeper::keys(host)?, host.servers.clone(), host.now())?;
+    let api = KubernetesClient::of_host(host)?;
     match set_schedulable(&api, name, true).await {
         Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => {}
         answer => drop(answer?),

@@ -1,0 +1,45 @@
+//! Runs a controller of Kubernetes objects on the cluster's leader.
+//!
+//! Two nodes can both believe for a moment that they lead, so a controller's writes must be safe to repeat.
+
+use std::sync::Arc;
+
+use revoada_core::limits;
+use tokio::time::{Instant, sleep};
+
+use super::api::KubernetesClient;
+use super::{KubernetesHost, in_full, keeper};
+
+/// Runs `work` with an administrator's client whenever this node leads. Never returns.
+///
+/// The future is dropped when the node stops leading, when the keys change, and before the client's certificate
+/// expires. It is started again after that, and also after it has returned.
+pub(super) async fn while_leading<F>(host: &KubernetesHost, work: impl Fn(Arc<KubernetesClient>) -> F)
+where
+    F: Future<Output = ()>,
+{
+    loop {
+        if host.consensus.view().leads && host.has_api() {
+            let (keys_at, since) = (keeper::written_at(&host.consensus), Instant::now());
+            let is_current = || {
+                host.consensus.view().leads
+                    && keeper::written_at(&host.consensus) == keys_at
+                    && since.elapsed() < limits::KUBERNETES_LEADER_VALID / 2
+            };
+            let outdated = async {
+                while is_current() {
+                    sleep(limits::COMPONENTS_POLL).await;
+                }
+            };
+            match KubernetesClient::of_host(host) {
+                Ok(api) => tokio::select! {
+                    () = work(Arc::new(api)) => {}
+                    () = outdated => {}
+                },
+                // The updater of the Node objects reports the same error as a condition.
+                Err(error) => tracing::debug!(error = in_full(&error), "the leader has no Kubernetes client"),
+            }
+        }
+        sleep(limits::KUBERNETES_NODES_POLL).await;
+    }
+}
