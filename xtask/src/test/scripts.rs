@@ -18,8 +18,9 @@ const TOOLS: [SystemTool; 3] = [
 ];
 
 /// Each checker with its options, and the beginning and the end of the paths that it reads.
-const CHECKS: [(&[&str], &str, &str); 3] = [
-    (&["shellcheck"], "xtask/src/test/", ".sh"),
+const CHECKS: [(&[&str], &str, &str); 4] = [
+    (&["shellcheck"], "xtask/src/", ".sh"),
+    (&["shellcheck"], "crates/revoada/tests/processes/support/", ".sh"),
     (&["flake8", "--max-line-length=120"], "examples/", ".py"),
     (
         &["mypy", "--strict", "--ignore-missing-imports", "--cache-dir=/dev/null"],

@@ -466,7 +466,7 @@ async fn the_commands_for_servers_work() {
     let page = include_str!("../../../../../docs/kubernetes.md");
     let shown = shown_commands(page, "the_commands_for_servers_work");
     let commands: Vec<String> = shown.into_iter().map(|shown| shown.command).collect();
-    // The machines share /var/lib, so each node has another folder.
+    // The nodes of a test have their folders where the test can read them.
     let (voters, _) = world.cluster.followers_and_workers().await;
     let data = world.cluster.nodes[voters[0]].config.folder.to_str().unwrap();
     let commands = commands.join("\n").replace("/var/lib/revoada", data);

@@ -9,7 +9,8 @@
 #   bash machine.sh rm D NAME | rmnet D   takes away what `up` and `net` made
 #
 # D is a folder whose last name has at most 5 characters, because names of interfaces are short. A machine's own are /run,
-# /var/log, /var/lib/{kubelet,containerd,cni}, /etc/cni, and those files of /proc/sys that a kubelet would write for the host.
+# /var/log, its changes to /etc, /opt, /usr/libexec and /var/lib, and those files of /proc/sys that a kubelet would write for the
+# host. It has the host's devices, FUSE and loop among them. Its DNS server is the switch, which leads nowhere.
 set -eu
 CONTROLLERS="cpu cpuacct cpuset memory devices freezer blkio pids"
 verb=$1; D=$(readlink -m "$2"); T=$(basename "$D"); N=${3:-}; W=$D/$N
@@ -20,9 +21,9 @@ net)
   ip -n "$T-net" link add br0 type bridge; ip -n "$T-net" addr add 10.99.0.1/24 dev br0; ip -n "$T-net" link set br0 up
   ip netns exec "$T-net" sysctl -qw net.ipv4.ip_forward=1 ;;
 up)
-  I=$4; mkdir -p "$W"/{run,log,etccni,fake} "$W"/lib/{kubelet,containerd,cni}
+  I=$4; mkdir -p "$W"/{run,log,etccni,fake} "$W"/lib/{kubelet,containerd,cni,revoada}
   # What a machine had in /run is gone when it boots.
-  rm -rf "$W"/run/*
+  rm -rf "${W:?}"/run/*
   ip netns add "$T-$N"; ip link add "$T$N" type veth peer name eth0 netns "$T-$N"; ip link set "$T$N" netns "$T-net"
   ip -n "$T-net" link set "$T$N" master br0 up; ip -n "$T-$N" link set lo up
   ip -n "$T-$N" addr add "10.99.0.$((10 + I))/24" dev eth0; ip -n "$T-$N" link set eth0 up
@@ -35,13 +36,20 @@ up)
   cat /sys/fs/cgroup/cpuset/cpuset.mems >"/sys/fs/cgroup/cpuset/$T-$N/cpuset.mems"
   echo 1 >"/sys/fs/cgroup/cpuset/$T-$N/cgroup.clone_children"
   export W N CONTROLLERS
+  # The inner shell expands the variables.
+  # shellcheck disable=SC2016
   (
     enter_groups
     exec setsid nsenter --net="/run/netns/$T-$N" unshare --fork --kill-child -mpiuC --mount-proc --propagation private bash -ec '
       hostname "$N"
+      for d in etc opt usr/libexec var/lib; do
+        o=$W/over/$d; mkdir -p "$o"/{changes,work}
+        mount -t overlay -o "lowerdir=/$d,upperdir=$o/changes,workdir=$o/work,index=off" overlay "/$d"
+      done
+      rm -f /etc/resolv.conf; echo "nameserver 10.99.0.1" >/etc/resolv.conf
       mount --bind "$W/run" /run; mount --make-private /run; mkdir -p /run/netns; mount --bind "$W/log" /var/log
-      for d in kubelet containerd cni; do mkdir -p /var/lib/$d; mount --bind "$W/lib/$d" /var/lib/$d; done
-      mount --make-rshared /var/lib/kubelet
+      # An overlay cannot hold the layers of images, and is no disk for volumes.
+      for d in kubelet containerd cni revoada; do mkdir -p /var/lib/$d; mount --bind "$W/lib/$d" /var/lib/$d; done
       mkdir -p /etc/cni; mount --bind "$W/etccni" /etc/cni
       umount -R /sys/fs/cgroup; mount -t tmpfs -o mode=755 tmpfs /sys/fs/cgroup
       for c in $CONTROLLERS; do mkdir /sys/fs/cgroup/$c; mount -t cgroup -o $c cgroup /sys/fs/cgroup/$c; done
@@ -52,6 +60,8 @@ up)
       # Each boot has its own.
       fake kernel/random/boot_id "$(cat /proc/sys/kernel/random/uuid)"
       : >"$W/kmsg"; mount --bind "$W/kmsg" /dev/kmsg
+      # As systemd does. The mounts are shared only within the machine.
+      mount --make-rshared /
       touch "$W/booted"; exec sleep infinity' </dev/null >"$W/boot.log" 2>&1
   ) & echo $! >"$W/unshare.pid"
   for _ in $(seq 100); do [ -e "$W/booted" ] && break; sleep 0.05; done

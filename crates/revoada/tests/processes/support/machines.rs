@@ -13,6 +13,8 @@ use super::tools::missing;
 use super::{NodeProcess, TestCluster, peer};
 
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/processes/support/machine.sh");
+const IMAGE_SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/processes/support/image.sh");
+const CONTAINERD_CONFIG: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/processes/support/containerd.toml");
 /// The controllers of cgroup v1 that containers are confined by here.
 const CONTROLLERS: [&str; 4] = ["cpu", "memory", "pids", "systemd"];
 
@@ -61,15 +63,22 @@ impl Machines {
             runtimes: Vec::new(),
         };
         machines.script(&["net", machines.path()]);
-        fs::write(machines.folder.join("containerd.toml"), CONTAINERD).unwrap();
-        machines.make_image();
         for machine in 0..count {
             machines.runtimes.push(None);
             machines.start(machine);
-            let image = machines.folder.join("image.tar").display().to_string();
-            machines.run(machine, &["ctr", "-n", "k8s.io", "images", "import", &image]);
         }
+        machines.import_image("busybox");
         machines
+    }
+
+    /// Gives every machine the image that `image.sh` makes under this name.
+    pub fn import_image(&self, image: &str) {
+        let archive = format!("{}/{image}.tar", self.path());
+        let words = [IMAGE_SCRIPT, image, &archive];
+        reported(&Command::new("bash").args(words).output().unwrap(), &words);
+        for machine in 0..self.runtimes.len() {
+            self.run(machine, &["ctr", "-n", "k8s.io", "images", "import", &archive]);
+        }
     }
 
     pub fn address(machine: usize) -> IpAddr {
@@ -91,8 +100,7 @@ impl Machines {
     pub fn start(&mut self, machine: usize) {
         self.script(&["up", self.path(), &name(machine), &machine.to_string()]);
         let log = appended(&self.folder.join(format!("containerd-{machine}.log")));
-        let config = self.folder.join("containerd.toml").display().to_string();
-        let mut runtime = self.command(machine, &["containerd", "--config", &config]);
+        let mut runtime = self.command(machine, &["containerd", "--config", CONTAINERD_CONFIG]);
         let runtime = runtime.stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap();
         self.runtimes[machine] = Some(runtime);
         let answers = "for _ in $(seq 600); do ctr version >/dev/null 2>&1 && exit; sleep 0.05; done; exit 1";
@@ -162,27 +170,6 @@ impl Machines {
             fs::read_to_string(&log).unwrap_or_default()
         );
     }
-
-    /// Creates an image with a busybox, which also replaces the one that holds a Pod's network.
-    fn make_image(&self) {
-        let script = r#"
-            mkdir -p image/root/bin image/root/tmp; cd image; cp "$(command -v busybox)" root/bin/
-            for name in sh sleep httpd wget cat ls; do ln -s busybox root/bin/$name; done
-            tar -C root -cf layer.tar .
-            digest=$(sha256sum layer.tar | cut -d ' ' -f 1)
-            printf '{"architecture":"amd64","os":"linux","config":{"Cmd":["/bin/sleep","1000000000"]},"rootfs":{"type":"layers","diff_ids":["sha256:%s"]}}' "$digest" >config.json
-            printf '[{"Config":"config.json","RepoTags":["registry.k8s.io/pause:3.10.1","localhost/bb:1"],"Layers":["layer.tar"]}]' >manifest.json
-            tar -cf ../image.tar manifest.json config.json layer.tar"#;
-        let words = ["-ec", script];
-        reported(
-            &Command::new("sh")
-                .args(words)
-                .current_dir(&self.folder)
-                .output()
-                .unwrap(),
-            &words,
-        );
-    }
 }
 
 /// See [`Machines::network`].
@@ -242,21 +229,3 @@ fn reported(output: &Output, words: &[&str]) -> String {
     );
     message
 }
-
-const CONTAINERD: &str = r#"
-version = 3
-[plugins.'io.containerd.cri.v1.images']
-snapshotter = "overlayfs"
-[plugins.'io.containerd.cri.v1.images'.pinned_images]
-sandbox = "registry.k8s.io/pause:3.10.1"
-[plugins.'io.containerd.cri.v1.runtime']
-disable_apparmor = true
-restrict_oom_score_adj = true
-[plugins.'io.containerd.cri.v1.runtime'.cni]
-bin_dirs = ["/usr/lib/cni"]
-[plugins.'io.containerd.cri.v1.runtime'.containerd.runtimes.runc]
-runtime_type = "io.containerd.runc.v2"
-[plugins.'io.containerd.cri.v1.runtime'.containerd.runtimes.runc.options]
-SystemdCgroup = false
-BinaryName = "/usr/sbin/runc"
-"#;
