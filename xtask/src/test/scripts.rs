@@ -19,7 +19,7 @@ const TOOLS: [SystemTool; 3] = [
 
 /// Each checker with its options, and the beginning and the end of the paths that it reads.
 const CHECKS: [(&[&str], &str, &str); 4] = [
-    (&["shellcheck"], "xtask/src/", ".sh"),
+    (&["shellcheck"], "xtask/src/test/", ".sh"),
     (&["shellcheck"], "crates/revoada/tests/processes/support/", ".sh"),
     (&["flake8", "--max-line-length=120"], "examples/", ".py"),
     (
