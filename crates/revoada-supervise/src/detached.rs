@@ -54,6 +54,7 @@ pub(super) struct DetachedCommand<'a> {
 #[derive(Debug)]
 pub(super) struct DetachedProcess {
     process: AsyncFd<OwnedFd>,
+    pub pid: Pid,
     /// Fingerprint of what it was started with.
     pub fingerprint: String,
     /// Its version.
@@ -90,6 +91,7 @@ impl DetachedCommand<'_> {
         let pid = pid.ok_or(io::ErrorKind::NotFound)?;
         let started = DetachedProcess {
             process: process::readable(pidfd_open(pid, PidfdFlags::NONBLOCK)?)?,
+            pid,
             fingerprint: self.fingerprint.to_owned(),
             version: self.version.to_owned(),
         };
@@ -117,6 +119,7 @@ fn note(name: &str, folder: &Path) -> PathBuf {
 pub(super) struct NotedProcess {
     /// Its pidfd.
     pub process: OwnedFd,
+    pid: Pid,
     fingerprint: String,
     version: String,
 }
@@ -130,8 +133,12 @@ pub(super) fn noted(note: &Path) -> io::Result<Option<NotedProcess>> {
     let [pid, start_time, fingerprint, version] = noted.split_whitespace().collect::<Vec<_>>()[..] else {
         return Ok(None);
     };
+    let Some(pid) = pid.parse().ok().and_then(Pid::from_raw) else {
+        return Ok(None);
+    };
     let of_process = |process| NotedProcess {
         process,
+        pid,
         fingerprint: fingerprint.to_owned(),
         version: version.to_owned(),
     };
@@ -139,10 +146,7 @@ pub(super) fn noted(note: &Path) -> io::Result<Option<NotedProcess>> {
 }
 
 /// Finds the process with this id, if it was started at the time `then`.
-fn find(pid: &str, then: &str) -> io::Result<Option<OwnedFd>> {
-    let Some(pid) = pid.parse().ok().and_then(Pid::from_raw) else {
-        return Ok(None);
-    };
+fn find(pid: Pid, then: &str) -> io::Result<Option<OwnedFd>> {
     // Held first, so that the facts below cannot be those of a later process with the same id.
     let found = match pidfd_open(pid, PidfdFlags::NONBLOCK) {
         // No process has this id, or a thread has it, which kernels report in two ways.
@@ -178,6 +182,7 @@ impl DetachedProcess {
         };
         Ok(Some(Self {
             process: process::readable(noted.process)?,
+            pid: noted.pid,
             fingerprint: noted.fingerprint,
             version: noted.version,
         }))
@@ -209,6 +214,21 @@ impl DetachedProcess {
                 return;
             }
         }
+    }
+}
+
+/// Stops the component of this name that a node has started in `folder` and has left running. The node must not run.
+///
+/// # Errors
+/// The file with its process id cannot be read, or it does not exit.
+pub async fn stop_detached(name: &str, folder: &Path) -> io::Result<()> {
+    let Some(process) = DetachedProcess::adopt(name, folder)? else {
+        return Ok(());
+    };
+    process.end().await;
+    match process.has_ended() {
+        true => Ok(()),
+        false => Err(io::Error::other(format!("process {} does not exit", process.pid))),
     }
 }
 
@@ -343,7 +363,7 @@ mod tests {
     fn a_process_has_ended_before_and_after_its_parent_waits_for_it() {
         let mut child = std::process::Command::new("cat").stdin(Stdio::piped()).spawn().unwrap();
         let pid = Pid::from_child(&child);
-        let look = |start_time: &str| find(&pid.to_string(), start_time).unwrap();
+        let look = |start_time: &str| find(pid, start_time).unwrap();
         let start_time = start_time(pid).unwrap();
         let process = look(&start_time).unwrap();
         child.kill().unwrap();

@@ -14,6 +14,7 @@ mod fingerprint;
 pub mod guard;
 mod log;
 mod log_reader;
+mod port_holder;
 mod probe;
 #[expect(
     unsafe_code,
@@ -24,6 +25,7 @@ mod program;
 mod retry;
 
 pub use binary::{FindBinary, FoundBinary};
+pub use detached::stop_detached;
 pub use log_reader::{LogPart, LogPosition, log_begin, log_part};
 pub use probe::ReadinessProbe;
 pub use program::{ComponentLaunch, ComponentLifetime, SupervisedComponent};

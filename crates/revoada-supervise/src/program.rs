@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use revoada_core::limits;
 use revoada_core::payloads::{ProgramSeen, ProgramState};
 use revoada_net::socket_table::port_owner;
+use revoada_net::task;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::unix::pipe;
@@ -25,6 +26,7 @@ use super::binary::{FindBinary, FoundBinary};
 use super::detached::{self, DetachedProcess};
 use super::fingerprint::fingerprint;
 use super::log::RotatedLog;
+use super::port_holder::stranger_at;
 use super::probe::ProbeFailure;
 use super::{ReadinessProbe, RetryBackoff, process};
 
@@ -274,7 +276,7 @@ impl ComponentSupervisor {
                 process.end().await;
                 None
             }
-            why = self.ask() => {
+            why = self.ask(Some(process.pid)) => {
                 process.end().await;
                 Some(why)
             }
@@ -304,7 +306,7 @@ impl ComponentSupervisor {
         let mut group = ProcessGroup::of(&process);
         let mut output = std::pin::pin!(self.keep_log(output));
         let mut is_written = false;
-        let mut asking = std::pin::pin!(self.ask());
+        let mut asking = std::pin::pin!(self.ask(group.0));
         let ended = loop {
             tokio::select! {
                 ended = process.wait() => break Some(ended),
@@ -373,7 +375,7 @@ impl ComponentSupervisor {
 
     /// Probes it periodically and reports its state. Returns only when it has not answered for too long, with the
     /// reason for killing it.
-    async fn ask(&self) -> String {
+    async fn ask(&self, process: Option<Pid>) -> String {
         let (mut is_ready, mut warnings, began) = (false, 0, Instant::now());
         let mut silent: Option<Instant> = None;
         let (mut compared, mut obstacle) = (Instant::now(), String::new());
@@ -382,7 +384,12 @@ impl ComponentSupervisor {
                 obstacle = self.compare().await;
                 compared = Instant::now();
             }
-            match self.launch.probe.ask().await {
+            let answer = match self.launch.probe.ask().await {
+                // A process keeps its listener, so this is checked only when it becomes ready.
+                Ok(()) if !is_ready => self.check_listener(process).await,
+                answer => answer,
+            };
+            match answer {
                 Ok(()) => {
                     (is_ready, warnings, silent) = (true, 0, None);
                     self.report(ProgramState::Ready, &obstacle);
@@ -427,6 +434,17 @@ impl ComponentSupervisor {
             {
                 tracing::debug!(component = self.launch.name, %error, "cannot truncate the log of a component");
             }
+        }
+    }
+
+    /// Checks that no other process answers its probes.
+    async fn check_listener(&self, process: Option<Pid>) -> Result<(), ProbeFailure> {
+        let address = self.launch.probe.address;
+        match task::blocking(move || stranger_at(address, process?.as_raw_pid())).await {
+            Some(stranger) => Err(ProbeFailure::Because(format!(
+                "{stranger} answers at {address}: stop that"
+            ))),
+            None => Ok(()),
         }
     }
 
@@ -630,6 +648,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
+        // The program inherits the listener, and this test answers for it.
+        rustix::io::fcntl_setfd(&listener, rustix::io::FdFlags::empty()).unwrap();
         let program = asked_at(address, None, dir.path(), find_shell(), "exec sleep 1000");
         let (mut stream, _) = listener.accept().await.unwrap();
         stream
@@ -646,6 +666,23 @@ mod tests {
             asked < limits::COMPONENT_FAILURE_THRESHOLD,
             "it was asked {asked} times"
         );
+        stopped(program).await;
+    }
+
+    #[tokio::test]
+    async fn a_probe_that_another_process_answers_does_not_count() {
+        let dir = tempfile::tempdir().unwrap();
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let _answering = tokio::spawn(async move {
+            while let Ok((mut stream, _)) = listener.accept().await {
+                drop(stream.read(&mut [0; 1_024]).await);
+                drop(stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n").await);
+            }
+        });
+        let program = asked_at(address, None, dir.path(), find_shell(), "exec sleep 1000");
+        let refused = seen(&program, |seen| seen.detail.contains(&format!("answers at {address}"))).await;
+        assert_eq!(refused.state, ProgramState::NotReady);
         stopped(program).await;
     }
 

@@ -1,0 +1,79 @@
+//! Checks that the answer to a probe came from the supervised process.
+//!
+//! A component of a former cluster may still hold the port, or share it (`SO_REUSEPORT`), as CoreDNS does.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::io;
+use std::net::SocketAddr;
+
+use revoada_net::process_stat::ProcessStat;
+use revoada_net::socket_table::listening_sockets;
+
+/// Returns a process that listens on `address` and is neither `own` nor a descendant, which a wrapper script would have
+/// started. None if there is none, or if this user may not see the files of `own`. Blocks.
+pub(super) fn stranger_at(address: SocketAddr, own: i32) -> Option<String> {
+    let receives = |bound: SocketAddr| {
+        bound.port() == address.port() && (bound.ip() == address.ip() || bound.ip().is_unspecified())
+    };
+    let listeners = listening_sockets()
+        .into_iter()
+        .filter(|socket| receives(socket.address));
+    let listeners: BTreeSet<u64> = listeners.map(|socket| socket.inode).collect();
+    let mut foreign = &listeners - &sockets_of(own).ok()?;
+    if foreign.is_empty() {
+        return None;
+    }
+    let parents = parents();
+    let is_descendant = |pid: i32| {
+        let ancestors = std::iter::successors(Some(pid), |pid| parents.get(pid).copied());
+        ancestors.take(parents.len()).any(|ancestor| ancestor == own)
+    };
+    for pid in parents.keys().copied().filter(|pid| is_descendant(*pid)) {
+        foreign = &foreign - &sockets_of(pid).unwrap_or_default();
+    }
+    let inode = foreign.first()?;
+    let holds = |pid: &&i32| sockets_of(**pid).is_ok_and(|sockets| sockets.contains(inode));
+    let named = parents.keys().find(holds).and_then(|pid| {
+        let name = fs::read_to_string(format!("/proc/{pid}/comm")).ok()?;
+        Some(format!("{} (pid {pid})", name.trim()))
+    });
+    Some(named.unwrap_or_else(|| "another process".to_owned()))
+}
+
+/// Returns the inodes of the sockets that a process has open.
+fn sockets_of(pid: i32) -> io::Result<BTreeSet<u64>> {
+    let files = fs::read_dir(format!("/proc/{pid}/fd"))?.flatten();
+    let inodes = files.filter_map(|file| {
+        let link = fs::read_link(file.path()).ok()?;
+        link.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?.parse().ok()
+    });
+    Ok(inodes.collect())
+}
+
+/// Returns the parent of each process.
+fn parents() -> BTreeMap<i32, i32> {
+    let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
+    let pids = processes.filter_map(|process| process.file_name().to_str()?.parse::<i32>().ok());
+    pids.filter_map(|pid| Some((pid, ProcessStat::read(pid).ok()?.parent)))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+
+    use rustix::process::{getpid, getppid};
+
+    use super::*;
+
+    #[test]
+    fn a_listener_belongs_to_its_process_and_to_the_ancestors_of_that() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        assert_eq!(stranger_at(address, getpid().as_raw_pid()), None);
+        if let Some(parent) = getppid() {
+            assert_eq!(stranger_at(address, parent.as_raw_pid()), None);
+        }
+    }
+}
