@@ -192,7 +192,7 @@ impl NodeAgent {
         let shared = Arc::clone(&agent.shared);
         agent.spawn(Box::pin(async move {
             let keep_gateway = shared.gateway.keep(shared.network.subscribe());
-            let keep = futures::future::join(network::switch_feed::feed_switch(&shared), keep_gateway);
+            let keep = futures::future::join(crate::switch_feed::feed_switch(&shared), keep_gateway);
             shared.detached.run_until_cancelled(keep).await;
         }));
         let shared = Arc::clone(&agent.shared);

@@ -43,6 +43,7 @@ mod signals;
 mod standby;
 mod subprocess;
 mod supervisor;
+mod switch_feed;
 #[expect(
     unsafe_code,
     reason = "fork, signal masks and inherited descriptors have no safe form"

@@ -32,7 +32,6 @@ mod forward;
 pub(crate) mod gateway;
 pub(crate) mod names;
 mod service_rules;
-pub(crate) mod switch_feed;
 mod task_files;
 pub(crate) mod tun_detection;
 mod view_follower;
