@@ -316,3 +316,85 @@ async fn an_ordinary_volume_is_mirrored_with_its_data_and_then_grown_moved_expor
     shop.comes_to_say(0, &["logs", "job/shop"], "start 8").await;
     shop.mirrored(0).await;
 }
+
+#[tokio::test]
+#[ignore = "long: cargo xtask test --long"]
+async fn a_restored_snapshot_does_not_start_a_copy_that_has_become_stale_since() {
+    if !has_own_mounts() {
+        return;
+    }
+    let mut shop = Shop::start().await;
+    shop.apply(COMPOSE).await;
+    let (writer, standby) = shop.mirrored(0).await;
+    shop.writes(writer).await;
+    shop.runs(0, &["snapshot", "save", "both-in-sync.snap"]).await;
+
+    shop.rig.power_off(standby);
+    shop.comes_to_say(writer, &["volume", "list"], "(absent)").await;
+    shop.writes(writer).await;
+    shop.rig.power_off(writer);
+    shop.rig.cluster.nodes[standby].start();
+
+    let third = 3 - writer - standby;
+    shop.runs(third, &["snapshot", "restore", "--yes", "both-in-sync.snap"])
+        .await;
+    shop.comes_to_say(third, &["volume", "list"], "(unverified)").await;
+    shop.comes_to_say(third, &["job", "status", "shop"], "--accept-loss")
+        .await;
+    assert_eq!(shop.starts(), 1);
+
+    let acked = shop.acked(writer);
+    shop.start_again(writer).await;
+    let (next, _) = shop.mirrored(third).await;
+    shop.writes(next).await;
+    assert!(shop.logged(next, "found").into_iter().max().unwrap() >= acked);
+}
+
+#[tokio::test]
+#[ignore = "long: cargo xtask test --long"]
+async fn a_service_that_asks_for_two_copies_waits_for_the_second() {
+    if !has_own_mounts() {
+        return;
+    }
+    let mut shop = Shop::start().await;
+    shop.apply(&COMPOSE.replace("copies: 2", "copies: 2, min_copies: 2"))
+        .await;
+    let (writer, standby) = shop.mirrored(0).await;
+    shop.writes(writer).await;
+
+    shop.rig.power_off(standby);
+    let acked = shop.acked(writer);
+    shop.comes_to_say(writer, &["health"], "too few copies").await;
+    // One row may have been on both disks, and not yet in the log.
+    assert!(shop.acked(writer) <= acked + 1);
+
+    shop.start_again(standby).await;
+    shop.writes(writer).await;
+    assert_eq!(shop.mirrored(writer).await, (writer, standby));
+    assert_eq!(shop.starts(), 1);
+}
+
+#[tokio::test]
+#[ignore = "long: cargo xtask test --long"]
+async fn a_mirrored_volume_is_backed_up_and_restored_with_both_copies() {
+    if let Some(why) = missing(&["restic"], &["restic", "version"]) {
+        return not_run("jobs::mirrors", &why);
+    }
+    if !has_own_mounts() {
+        return;
+    }
+    let shop = Shop::start().await;
+    shop.apply(COMPOSE).await;
+    let (writer, _) = shop.mirrored(0).await;
+    shop.writes(writer).await;
+    let acked = shop.acked(writer);
+
+    shop.runs(0, &["backup", "setup", "--repository", "repository", "--every", "off"])
+        .await;
+    shop.runs(0, &["backup", "now"]).await;
+    shop.rig.revoada(0, &["volume", "restore", "shop_db", "--yes"]);
+    shop.comes_to_say(0, &["logs", "job/shop"], "start 2").await;
+    let (next, _) = shop.mirrored(0).await;
+    shop.writes(next).await;
+    assert!(shop.logged(next, "found").into_iter().max().unwrap() >= acked);
+}
