@@ -16,6 +16,7 @@ use anyhow::{Context, Result, bail};
 use serde_json::Value;
 
 use crate::cli::CommandLineCluster;
+use crate::ginkgo::GinkgoReport;
 use crate::peers::PeerVersions;
 use crate::{cargo, peers};
 
@@ -126,13 +127,17 @@ fn once(cluster: &CommandLineCluster, peers: &Path, base: &Path, texts: &[&str],
         })?;
         status
     })?;
-    let reported = fs::read(&report).with_context(|| format!("there is no report; see {}", log.display()))?;
-    let (passed, again, failed) = judged(&serde_json::from_slice(&reported).context("the report is not JSON")?);
+    let GinkgoReport {
+        passed,
+        retried,
+        failed,
+        ..
+    } = GinkgoReport::read(&report, &log)?;
     for name in &failed {
         println!("FAILED {name}");
     }
     println!(
-        "{title}: {passed} passed, {again} of them after a retry, {} failed; {} kills; {status}; log: {}",
+        "{title}: {passed} passed, {retried} of them after a retry, {} failed; {} kills; {status}; log: {}",
         failed.len(),
         kills.load(Ordering::Relaxed),
         log.display()
@@ -146,30 +151,6 @@ fn once(cluster: &CommandLineCluster, peers: &Path, base: &Path, texts: &[&str],
         return Ok(false);
     }
     Ok(status.success() && passed > 0 && failed.is_empty())
-}
-
-/// Counts the tests that passed, and of those the ones that needed several attempts; names the others.
-fn judged(report: &Value) -> (usize, usize, Vec<String>) {
-    let (mut passed, mut again, mut failed) = (0, 0, Vec::new());
-    let suites = report.as_array().into_iter().flatten();
-    for test in suites.flat_map(|suite| suite["SpecReports"].as_array().into_iter().flatten()) {
-        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-        let groups = test["ContainerHierarchyTexts"].as_array().into_iter().flatten();
-        let name = groups
-            .chain([&test["LeafNodeText"]])
-            .map(text)
-            .collect::<Vec<_>>()
-            .join(" ");
-        match test["State"].as_str() {
-            Some("passed") if test["LeafNodeType"] == "It" => {
-                passed += 1;
-                again += usize::from(test["NumAttempts"].as_u64() > Some(1));
-            }
-            Some("passed" | "skipped" | "pending") => {}
-            _ => failed.push(name),
-        }
-    }
-    (passed, again, failed)
 }
 
 /// Kills the leader, waits until a worker has replaced it, starts it again, and repeats that until the tests have

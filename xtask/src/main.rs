@@ -8,9 +8,11 @@
 mod bench;
 mod cargo;
 mod cli;
+mod conformance;
 mod docs;
 mod etcd_suite;
 mod faults;
+mod ginkgo;
 mod kubernetes_suite;
 mod long;
 mod package;
@@ -24,6 +26,8 @@ mod test;
 mod tidy;
 
 use std::process::ExitCode;
+
+use conformance::UpstreamSuite;
 
 const USAGE: &str = "\
 usage: cargo xtask COMMAND
@@ -62,6 +66,12 @@ usage: cargo xtask COMMAND
       Runs Kubernetes' API conformance tests that need no Pods on two clusters,
       and kills nodes in one of them. TEXT selects the tests whose names
       contain it (default: all).
+  kubernetes-suite --conformance [TEXT]…
+      Runs all of Kubernetes' conformance tests on three namespaced machines,
+      with stand-in images. Needs root and cgroup v1.
+  kubernetes-suite --storage [TEXT]…
+      Runs Kubernetes' tests of storage drivers on such machines, for the
+      classes local and mirrored, for at most an hour.
   peers [NAME]…
       Installs the third-party programs that tests and benchmarks use.
 
@@ -83,6 +93,10 @@ fn main() -> ExitCode {
         },
         ["long"] => long::alone(),
         ["etcd-suite", names @ ..] => etcd_suite::alone(names),
+        ["kubernetes-suite", _, rest @ ..] if rest.iter().any(|word| word.starts_with("--")) => return misused(),
+        ["kubernetes-suite", "--conformance", texts @ ..] => conformance::run(UpstreamSuite::Conformance, texts),
+        ["kubernetes-suite", "--storage", texts @ ..] => conformance::run(UpstreamSuite::Storage, texts),
+        ["kubernetes-suite", option, ..] if option.starts_with("--") => return misused(),
         ["kubernetes-suite", names @ ..] => kubernetes_suite::alone(names),
         ["bench", "etcd", arguments @ ..] => match bench::etcd::EtcdComparisonPlan::parse(arguments) {
             Some(plan) => bench::etcd::run(&plan),

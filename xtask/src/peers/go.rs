@@ -1,7 +1,7 @@
 //! Peers that Go builds.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, bail};
@@ -12,7 +12,7 @@ use crate::cargo;
 pub struct GoModule {
     /// The Go packages, one for each program.
     pub packages: &'static [&'static str],
-    /// Their tests are built, with this tag, and not the packages themselves.
+    /// A program whose name ends in `.test` is built from the tests of its package, with this tag.
     pub tests: Option<&'static str>,
     /// The folder that those tests need, in the module of this path, as `fixtures` beside them.
     pub fixtures: Option<&'static str>,
@@ -20,6 +20,8 @@ pub struct GoModule {
     pub pins: &'static [&'static str],
     /// The programs say their version, as those do that their makers build.
     pub expected: Option<GoVersionVariables>,
+    /// The compiler optimizes them, which takes it longer.
+    pub is_optimized: bool,
 }
 
 /// Variables of a package in which the linker writes the version of a program.
@@ -40,6 +42,7 @@ impl GoModule {
             fixtures: None,
             pins: &[],
             expected: None,
+            is_optimized: true,
         }
     }
 
@@ -51,12 +54,17 @@ impl GoModule {
         let version = self.expected.map(|expected| expected.flags(module)).transpose()?;
         let flags = format!("-w {}", version.unwrap_or_default());
         for (at, (name, package)) in names.iter().zip(self.packages).enumerate() {
-            let mut words = match self.tests {
+            let mut words = match self.tests.filter(|_| name.ends_with(".test")) {
                 None => vec!["build"],
                 // `go vet` would analyse every dependency of other people's tests.
                 Some(tag) => vec!["test", "-c", "-vet=off", "-tags", tag],
             };
-            words.extend(["-ldflags", &flags]);
+            // Nobody debugs a peer, and its panics name their lines without DWARF.
+            let compiler = match self.is_optimized {
+                true => "-gcflags=all=-dwarf=false",
+                false => "-gcflags=all=-dwarf=false -N -l",
+            };
+            words.extend(["-ldflags", &flags, compiler]);
             if let Some(pin) = self.pins.get(at) {
                 words.extend(["-modfile", pin]);
             }
@@ -90,8 +98,7 @@ fn compile(module: &Path, bin: &Path, name: &str, verb: &[&str], package: &str) 
     let part = bin.join(format!(".{name}.part"));
     let status = Command::new("go")
         .args(verb)
-        // Nobody debugs a peer, and its panics name their lines without DWARF.
-        .args(["-gcflags=all=-dwarf=false", "-trimpath", "-o"])
+        .args(["-trimpath", "-o"])
         .arg(&part)
         .arg(package)
         .current_dir(module)
@@ -107,7 +114,7 @@ fn compile(module: &Path, bin: &Path, name: &str, verb: &[&str], package: &str) 
 
 /// Copies the files of the folder `fixtures` in the module of this path, which Go keeps read-only.
 fn copy_fixtures(module: &Path, path: &str, to: &Path) -> Result<()> {
-    let folder = Path::new(&listed(module, "{{.Dir}}", path)?).join("fixtures");
+    let folder = source(module, path)?.join("fixtures");
     let failed = || format!("cannot copy {} to {}", folder.display(), to.display());
     fs::create_dir_all(to).with_context(failed)?;
     for entry in fs::read_dir(&folder).with_context(failed)? {
@@ -116,6 +123,18 @@ fn copy_fixtures(module: &Path, path: &str, to: &Path) -> Result<()> {
         fs::write(to.join(entry.file_name()), bytes).with_context(failed)?;
     }
     Ok(())
+}
+
+/// Returns the folder with the source of the module of this path.
+pub fn source(module: &Path, path: &str) -> Result<PathBuf> {
+    let folder = listed(module, "{{.Dir}}", path)?;
+    if folder.is_empty() {
+        bail!(
+            "Go's cache lacks {path}; run `go mod download {path}` in {}",
+            module.display()
+        );
+    }
+    Ok(folder.into())
 }
 
 /// Asks Go for the module of this path.

@@ -97,6 +97,9 @@ const fn ready_made_client(
 /// Kubernetes' end-to-end tests, as a program, and the name by which they are requested.
 pub const KUBERNETES_SUITE: &str = "kubernetes-e2e.test";
 const KUBERNETES_SUITE_NAME: &str = "kubernetes-e2e";
+/// The name by which the programs for the whole conformance suite are requested, and its tests. No other test needs them.
+pub const KUBERNETES_CONFORMANCE: &str = "kubernetes-conformance";
+pub const KUBERNETES_CONFORMANCE_SUITE: &str = "kubernetes-conformance.test";
 /// The name by which the clients of Kubernetes are requested.
 const KUBERNETES_CLIENTS: &str = "kubernetes-clients";
 /// The name by which etcd's load generator is requested. Only benchmarks need it.
@@ -113,6 +116,11 @@ const FOR_LONG_TESTS: [&str; 5] = [
     "etcd-client-rs",
     "restic",
 ];
+
+const KUBERNETES_VERSION: go::GoVersionVariables = go::GoVersionVariables {
+    module: "k8s.io/kubernetes",
+    package: "k8s.io/component-base/version",
+};
 
 /// etcd's end-to-end tests, as a program.
 pub const ETCD_SUITE: &str = "etcd-e2e.test";
@@ -153,10 +161,7 @@ const PEERS: &[PeerRecipe] = &[
         ],
         made: PeerBuild::GoOrConda(
             go::GoModule {
-                expected: Some(go::GoVersionVariables {
-                    module: "k8s.io/kubernetes",
-                    package: "k8s.io/component-base/version",
-                }),
+                expected: Some(KUBERNETES_VERSION),
                 ..go::GoModule::of(&[
                     "k8s.io/kubernetes/cmd/kube-apiserver",
                     "k8s.io/kubernetes/cmd/kube-controller-manager",
@@ -221,6 +226,30 @@ const PEERS: &[PeerRecipe] = &[
         made: PeerBuild::Go(go::GoModule {
             tests: Some("e2e"),
             ..go::GoModule::of(&["k8s.io/kubernetes/test/e2e"])
+        }),
+    },
+    // The same tests in the version of conda-forge's Kubernetes, their runner, and the programs of their images.
+    PeerRecipe {
+        module: KUBERNETES_CONFORMANCE,
+        name: KUBERNETES_CONFORMANCE,
+        puts: &[
+            KUBERNETES_CONFORMANCE_SUITE,
+            "ginkgo",
+            "agnhost",
+            "nnp",
+            "sample-apiserver",
+        ],
+        made: PeerBuild::Go(go::GoModule {
+            tests: Some("e2e"),
+            expected: Some(KUBERNETES_VERSION),
+            is_optimized: false,
+            ..go::GoModule::of(&[
+                "k8s.io/kubernetes/test/e2e",
+                "github.com/onsi/ginkgo/v2/ginkgo",
+                "k8s.io/kubernetes/test/images/agnhost",
+                "k8s.io/kubernetes/test/images/nonewprivs",
+                "k8s.io/sample-apiserver",
+            ])
         }),
     },
     // Go takes minutes for each version, so only the newest ones are built.
@@ -312,14 +341,14 @@ Names (default: all):
   etcd, etcd-benchmark, etcd-clients, etcd-e2e, etcd-client-rs, etcd-3.4,
   etcdctl-3.4, etcd-gateway-python, kubernetes, kubernetes-e2e,
   kubernetes-clients, coredns, containerd, nomad, oci-conformance, checker,
-  axe-core, restic, pebble, proxies, wireguard-go
+  axe-core, restic, pebble, proxies, wireguard-go, kubernetes-conformance
 ";
 
 /// Returns the names of the peers that tests need, the long ones included.
 pub fn names() -> BTreeSet<&'static str> {
     let names = PEERS.iter().map(|peer| peer.name);
     names
-        .filter(|name| ![ETCD_BENCHMARK, PROXIES, WIREGUARD].contains(name))
+        .filter(|name| ![ETCD_BENCHMARK, PROXIES, WIREGUARD, KUBERNETES_CONFORMANCE].contains(name))
         .collect()
 }
 
@@ -360,6 +389,18 @@ pub fn build_versions(names: &[&str], versions: PeerVersions) -> Result<PathBuf>
 /// Returns a folder with the files of these packages of Debian, for a program that needs the libraries beside it.
 pub fn debian_files(packages: &[&str]) -> Result<PathBuf> {
     debian::unpack(packages, None, &cargo::cache()?.join("peers").join(packages[0]))
+}
+
+/// Returns a folder with the programs of these packages of conda-forge, apart from other versions among the peers.
+pub fn conda_programs(name: &str, packages: &[&str]) -> Result<PathBuf> {
+    let folder = cargo::cache()?.join("peers").join(name);
+    conda::install(packages, &folder)?;
+    Ok(folder.join("bin"))
+}
+
+/// Returns the folder with the source of the Go module `path`, in the version that a peer pins.
+pub fn go_source(peer: &str, path: &str) -> Result<PathBuf> {
+    go::source(&cargo::root().join("peers").join(peer), path)
 }
 
 impl PeerRecipe {

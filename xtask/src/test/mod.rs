@@ -13,7 +13,7 @@ mod released;
 mod report;
 mod scripts;
 mod suites;
-mod tools;
+pub mod tools;
 mod tutorial;
 
 use std::path::{Path, PathBuf};

@@ -17,16 +17,22 @@ const TOOLS: [SystemTool; 3] = [
     SystemTool::new("mypy", "mypy"),
 ];
 
-/// Each checker with its options, and the beginning and the end of the paths that it reads.
-const CHECKS: [(&[&str], &str, &str); 4] = [
-    (&["shellcheck"], "xtask/src/test/", ".sh"),
-    (&["shellcheck"], "crates/revoada/tests/processes/support/", ".sh"),
-    (&["flake8", "--max-line-length=120"], "examples/", ".py"),
+/// Each checker with its options, and the end of the paths that it reads.
+const CHECKS: [(&[&str], &str); 3] = [
+    (&["shellcheck"], ".sh"),
+    (&["flake8", "--max-line-length=120"], ".py"),
     (
         &["mypy", "--strict", "--ignore-missing-imports", "--cache-dir=/dev/null"],
-        "examples/",
         ".py",
     ),
+];
+
+/// The folders whose scripts are checked.
+const FOLDERS: [&str; 4] = [
+    "crates/revoada/tests/processes/support/",
+    "examples/",
+    "xtask/src/conformance/",
+    "xtask/src/test/",
 ];
 
 pub fn check(report: &mut TestRunReport) -> Result<()> {
@@ -43,10 +49,10 @@ pub fn check(report: &mut TestRunReport) -> Result<()> {
 
 fn are_clean() -> Result<bool> {
     let (files, mut are_clean) = (source::files(&cargo::root())?, true);
-    for (checker, folder, extension) in CHECKS {
+    for (checker, extension) in CHECKS {
         let paths = files.iter().map(|file| &file.path);
         let paths: Vec<_> = paths
-            .filter(|path| path.starts_with(folder) && path.ends_with(extension))
+            .filter(|path| FOLDERS.iter().any(|folder| path.starts_with(folder)) && path.ends_with(extension))
             .collect();
         if !paths.is_empty() {
             let mut command = Command::new(checker[0]);
