@@ -32,7 +32,7 @@ use crate::hooks::mirrors::machine::MirrorCapacity;
 use crate::hooks::network::{self, NetworkHook};
 use crate::hooks::volumes::{NodeVolumes, VolumeHook};
 use crate::hooks::{AllocationHook, HookList, mirrors};
-use crate::settings::AgentSettings;
+use crate::settings::{AgentRole, AgentSettings};
 use crate::supervisor::halt;
 use crate::supervisor::protocol::LeaseDeadlines;
 use crate::task::AllocationContext;
@@ -151,9 +151,14 @@ impl NodeAgent {
             let (folder, views) = (&shared.settings.folder, shared.network.subscribe());
             network_view::keep(folder, view, views, &shared.detached).await;
         }));
-        driver_detection::check_tun(&agent.shared).await;
         let (detected, first) = tokio::sync::oneshot::channel();
-        agent.spawn(Box::pin(driver_detection::run(Arc::clone(&agent.shared), detected)));
+        match agent.settings().role {
+            AgentRole::Tasks => {
+                driver_detection::check_tun(&agent.shared).await;
+                agent.spawn(Box::pin(driver_detection::run(Arc::clone(&agent.shared), detected)));
+            }
+            AgentRole::Volumes => drop(detected),
+        }
         let shared = Arc::clone(&agent.shared);
         agent.spawn(Box::pin(async move {
             let keep = shared.volumes.keep(shared.fingerprint.subscribe());

@@ -59,7 +59,7 @@ use crate::driver::{
     AllocationResources, CommandLine, ContainerControl, ForwardedPort, RunningTask, TaskDriver, TaskLaunch,
     TaskProgress, TaskSetupError, TaskUsage, WantedVolume,
 };
-use crate::settings::AgentSettings;
+use crate::settings::{AgentRole, AgentSettings};
 use crate::task::{AllocationContext, TaskContext};
 
 /// The names of the driver.
@@ -126,6 +126,9 @@ impl ContainerDrivers {
 
     /// Returns the engine. The error has the reason why none answers, and nothing if none is installed.
     async fn find_engine(&self) -> Result<&Arc<EngineClient>, Option<String>> {
+        if self.settings.role == AgentRole::Volumes {
+            return Err(Some("Kubernetes runs its containers".to_owned()));
+        }
         let finding = || async {
             let found = EngineClient::find(self.settings.engine.as_deref(), &self.settings.folder, &self.env);
             Box::pin(found).await?.map(Arc::new).ok_or(None)

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 
 use crate::clock::since_epoch;
 use crate::machine_routes::MachineRoutes;
-use crate::settings::AgentSettings;
+use crate::settings::{AgentRole, AgentSettings};
 
 /// The interval at which the agent looks at its node's address.
 const ADDRESS_INTERVAL: Duration = Duration::from_secs(1);
@@ -124,7 +124,9 @@ pub(crate) fn of_machine(settings: &AgentSettings) -> NodeFingerprint {
         drivers: Default::default(),
         volumes: settings.volumes.clone(),
     };
-    add_driver(&mut fingerprint, "raw_exec");
+    if settings.role == AgentRole::Tasks {
+        add_driver(&mut fingerprint, "raw_exec");
+    }
     set_address(&mut fingerprint, settings);
     MachineRoutes::default().update(&mut fingerprint);
     fingerprint

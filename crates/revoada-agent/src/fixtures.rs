@@ -105,6 +105,7 @@ fn settings(folder: &std::path::Path) -> AgentSettings {
         volumes: [].into(),
         cpu_mhz: None,
         memory_mb: None,
+        role: crate::AgentRole::Tasks,
         engine: None,
         registry: None,
         watchdog: None,

@@ -67,5 +67,5 @@ pub use hooks::mirrors::folders::mirror_copies_folder;
 pub use hooks::network::gateway::{INGRESS_LENDER_SOCKET, INGRESS_RELAY_SOCKET};
 pub use hooks::{AllocationHook, HookError, HookedAllocation};
 pub use preflight::refusals_of_nodes;
-pub use settings::{AgentSettings, LoopbackRegistry, MirrorKey, NodeAddress, PeerDialer};
+pub use settings::{AgentRole, AgentSettings, LoopbackRegistry, MirrorKey, NodeAddress, PeerDialer};
 pub use tunnel::tunnel;

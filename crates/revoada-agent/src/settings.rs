@@ -37,6 +37,15 @@ impl NodeAddress {
     }
 }
 
+/// The purpose of an agent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AgentRole {
+    /// It runs tasks, whose volumes are in a container engine.
+    Tasks,
+    /// A kubelet runs the work. The agent has no drivers, never calls an engine, and keeps volumes in its own folder.
+    Volumes,
+}
+
 /// The settings of an agent.
 #[derive(Clone)]
 pub struct AgentSettings {
@@ -68,6 +77,8 @@ pub struct AgentSettings {
     pub cpu_mhz: Option<u64>,
     /// Memory for tasks, instead of the machine's.
     pub memory_mb: Option<u64>,
+    /// The purpose of the agent.
+    pub role: AgentRole,
     /// The container engine; by default docker if it answers, otherwise podman.
     pub engine: Option<PathBuf>,
     /// The registry of the cluster, if this node serves one.

@@ -6,6 +6,7 @@ mod roster;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use axum::Router;
@@ -19,8 +20,8 @@ use revoada_core::text::counted;
 use revoada_core::{Digest, FeatureLevel};
 use revoada_ingress::{IngressParts, IngressService};
 use revoada_jobs::{
-    AgentSettings, AllocationHook, HostVolume, JobsService, JobsSettings, LeaderSettings, LoopbackRegistry, MirrorKey,
-    NOMAD_PATH, NodeAddress, WorkId, WorkRoster,
+    AgentRole, AgentSettings, AllocationHook, HostVolume, JobsService, JobsSettings, LeaderSettings, LoopbackRegistry,
+    MirrorKey, NOMAD_PATH, NodeAddress, WorkId, WorkRoster,
 };
 use revoada_mesh::addresses::OwnAddress;
 use revoada_mesh::consensus::Consensus;
@@ -43,13 +44,20 @@ use crate::host_context::HostContext;
 /// Returns the registries that the cluster mirrors. It may block.
 pub(crate) type MirroredRegistries = Arc<dyn Fn() -> Vec<UpstreamRegistry> + Send + Sync>;
 
-/// The jobs of a node whose cluster declares the Nomad API.
+/// The region of a cluster that declares none.
+const USUAL_REGION: &str = "global";
+/// The interval at which a node beside Kubernetes looks whether its cluster is upgraded.
+const UPGRADE_POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The jobs of a node whose cluster declares the Nomad API. With the Kubernetes API, they have only volumes and routes.
 pub(crate) struct NodeJobs {
     service: JobsService,
     /// The listeners of Nomad's API, until they are served. An untrusted node has none.
     listeners: Mutex<Option<NomadListeners>>,
     /// The consensus of a trusted node.
     consensus: Option<Consensus>,
+    /// Returns true once the other nodes understand its heartbeats.
+    may_begin: Box<dyn Fn() -> bool + Send + Sync>,
 }
 
 /// A node, as its agent needs it.
@@ -59,6 +67,7 @@ pub(crate) struct AgentPlace<'a> {
     /// The digest of its cluster.
     pub cluster: Digest,
     pub region: &'a str,
+    pub role: AgentRole,
     /// The address under which other nodes reach it.
     pub address: Arc<OwnAddress>,
     pub rpc: NodeRpc,
@@ -71,13 +80,20 @@ pub(crate) struct AgentPlace<'a> {
 }
 
 impl NodeJobs {
-    /// Starts the jobs of a trusted node; none unless its cluster declares the Nomad API.
+    /// Starts the jobs of a trusted node; none unless its cluster declares the Nomad or the Kubernetes API.
     pub async fn start(node: &SubsystemContext<'_>, host: &mut HostContext<'_>) -> Result<Option<Self>, BootError> {
         let declaration = node.cluster_file.declaration();
-        let (FaceSpec::Nomad { region }, None) = (&declaration.face().spec, &host.options.store) else {
-            return Ok(None);
+        let (role, region) = match (&declaration.face().spec, &host.options.store) {
+            (FaceSpec::Nomad { region }, None) => (AgentRole::Tasks, region.as_str()),
+            (FaceSpec::Kubernetes { .. }, None) => (AgentRole::Volumes, USUAL_REGION),
+            _ => return Ok(None),
         };
-        let listeners = NomadListeners::bind(host.options, node.access.clone(), host.certificates.clone()).await?;
+        let listeners = match role {
+            AgentRole::Tasks => {
+                Some(NomadListeners::bind(host.options, node.access.clone(), host.certificates.clone()).await?)
+            }
+            AgentRole::Volumes => None,
+        };
         let content = declaration.strategy().content.clone();
         let config = &host.options.config;
         let place = AgentPlace {
@@ -85,6 +101,7 @@ impl NodeJobs {
             site: config.site(node.cluster_file.initial_members().get(&node.member.key().id())),
             cluster: node.cluster_file.digest(),
             region,
+            role,
             address: node.member.address().clone(),
             rpc: node.rpc.clone(),
             roster: host.roster.clone(),
@@ -101,7 +118,8 @@ impl NodeJobs {
             keyspace: node.keyspace.clone(),
             access: node.access.clone(),
             audit: node.audit.clone(),
-            region: region.clone(),
+            region: region.to_owned(),
+            role,
             election_timeout: declaration.strategy().consensus.election_timeout,
             clock_ms: node.clock_ms.clone(),
             entropy: node.entropy.clone(),
@@ -110,7 +128,11 @@ impl NodeJobs {
             stale: revoada_jobs::StaleReads::default(),
         };
         let mut jobs = Self::start_agent(place, Some(leader)).await?;
-        *jobs.listeners.get_mut() = Some(listeners);
+        *jobs.listeners.get_mut() = listeners;
+        if role == AgentRole::Volumes {
+            jobs.may_begin = is_upgraded(node);
+            return Ok(Some(jobs));
+        }
         // The Pods that users apply run as jobs.
         host.versions = jobs.service.running_resources_of(host.versions.clone());
         let (service, of_node) = (jobs.service.clone(), host.metrics.clone());
@@ -141,6 +163,7 @@ impl NodeJobs {
             service: Box::pin(JobsService::start(settings)).await.map_err(failed)?,
             listeners: Mutex::default(),
             consensus,
+            may_begin: Box::new(|| true),
         })
     }
 
@@ -203,6 +226,9 @@ impl Subsystem for NodeJobs {
                 listeners.serve(&self.service, shutdown).await;
             }
         };
+        while !(self.may_begin)() {
+            tokio::time::sleep(UPGRADE_POLL_INTERVAL).await;
+        }
         futures::join!(self.service.run(), listen);
     }
 
@@ -255,6 +281,22 @@ impl Subsystem for NodeJobs {
     }
 }
 
+/// Returns a test for feature level 7. A worker that receives no log goes by the versions of the nodes that it sees.
+fn is_upgraded(node: &SubsystemContext<'_>) -> Box<dyn Fn() -> bool + Send + Sync> {
+    let (consensus, view, level) = (
+        node.member.consensus().clone(),
+        node.view.clone(),
+        FeatureLevel::up_to(7),
+    );
+    Box::new(move || {
+        let are_all_new = || {
+            let seen = view.borrow();
+            seen.len() > 1 && seen.values().all(|one| one.facts.feature_level >= level.number())
+        };
+        consensus.read(|state| state.feature_level()) >= level || are_all_new()
+    })
+}
+
 fn agent_settings(place: &AgentPlace<'_>, node: NodeId, folder: &Path) -> io::Result<AgentSettings> {
     let (config, jobs) = (place.config, place.config.jobs.clone().unwrap_or_default());
     let mut meta = jobs.meta;
@@ -297,6 +339,7 @@ fn agent_settings(place: &AgentPlace<'_>, node: NodeId, folder: &Path) -> io::Re
         volumes: volumes.collect::<io::Result<_>>()?,
         cpu_mhz: jobs.cpu_mhz,
         memory_mb: jobs.memory_mb,
+        role: place.role,
         engine: jobs.engine,
         registry,
         watchdog: config.watchdog.clone(),

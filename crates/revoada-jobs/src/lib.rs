@@ -31,7 +31,7 @@ pub use images::images_of_jobs;
 pub use leader::{JobsLeader, LeaderSettings, StaleReads, announce_restored_volumes};
 pub use message::nomad_refusal;
 pub use revoada_agent::{
-    AgentSettings, AllocationHook, CopyMethod, LoopbackRegistry, MirrorKey, NodeAddress, NodeBackupEvent,
+    AgentRole, AgentSettings, AllocationHook, CopyMethod, LoopbackRegistry, MirrorKey, NodeAddress, NodeBackupEvent,
     NodeBackupOrder, OrderedVolume, SavedVolume, VolumeRestoreOrder,
 };
 pub use revoada_nomad::{JobsMember, WorkFailure};

@@ -54,6 +54,7 @@ mod restores;
 mod routes;
 mod subsystem;
 mod users;
+pub mod volume_store;
 mod watched;
 
 use std::collections::BTreeMap;

@@ -49,6 +49,7 @@ impl UntrustedWork<'_> {
             site: options.config.site(None),
             cluster,
             region: self.region,
+            role: revoada_jobs::AgentRole::Tasks,
             address: self.address.clone(),
             rpc: rpc.clone(),
             roster,

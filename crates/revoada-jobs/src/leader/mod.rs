@@ -21,6 +21,7 @@ mod upkeep;
 use std::sync::Arc;
 use std::time::Duration;
 
+use revoada_agent::AgentRole;
 use revoada_core::FeatureLevel;
 use revoada_core::error::ErrorChain;
 use revoada_core::fencing::FenceTiming;
@@ -69,6 +70,8 @@ pub struct LeaderSettings {
     pub audit: AuditTrail,
     /// The cluster's region.
     pub region: String,
+    /// The purpose of the cluster's agents.
+    pub role: AgentRole,
     /// The declared election timeout.
     pub election_timeout: Duration,
     /// The time, in milliseconds since 1970.
@@ -86,6 +89,11 @@ pub struct LeaderSettings {
 impl LeaderSettings {
     pub(crate) fn now_ns(&self) -> u64 {
         (self.clock_ms)().saturating_mul(1_000_000)
+    }
+
+    /// Returns true if the cluster may have records. Before feature level 7, only one that runs tasks may.
+    fn may_keep_records(&self) -> bool {
+        self.role == AgentRole::Tasks || self.consensus.read(|state| state.feature_level()) >= upkeep::VOLUME_RECORDS
     }
 
     /// Returns the Raft term, if this node leads.
@@ -124,7 +132,7 @@ pub(crate) async fn lead(
     let (mut pauses, mut waited_for) = (Backoff::new(LEADER_POLL_INTERVAL, 10 * SILENCE_MIN), None);
     loop {
         let changes = settings.consensus.changes();
-        let Some(raft_term) = settings.leads_in() else {
+        let Some(raft_term) = settings.leads_in().filter(|_| settings.may_keep_records()) else {
             pauses.reset();
             // A channel that has closed would never wait.
             tokio::join!(

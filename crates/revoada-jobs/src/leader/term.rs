@@ -9,6 +9,7 @@ use async_trait::async_trait;
 use axum::extract::Request;
 use axum::response::Response;
 use parking_lot::Mutex;
+use revoada_agent::AgentRole;
 use revoada_attest::NodeId;
 use revoada_core::FeatureLevel;
 use revoada_core::error::ErrorChain;
@@ -145,6 +146,10 @@ impl JobsCluster for TermState {
     }
 
     async fn execute(&self, command: WorkCommand) -> Result<WorkOutcome, WorkFailure> {
+        if self.settings.role == AgentRole::Volumes && matches!(command, WorkCommand::Register(_)) {
+            let why = "this cluster runs no jobs, because it serves the Kubernetes API: apply Pods with kubectl";
+            return Err(revoada_scheduler::WorkRefused::Invalid(why.to_owned()).into());
+        }
         let (answer, answered) = oneshot::channel();
         let queued = QueuedCommand {
             command,

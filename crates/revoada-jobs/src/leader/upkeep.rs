@@ -6,6 +6,7 @@ use std::sync::Arc;
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
+use revoada_agent::AgentRole;
 use revoada_core::FeatureLevel;
 use revoada_core::resource::{ResourceRef, key};
 use revoada_liveness::MachineAnswer;
@@ -114,7 +115,8 @@ impl LeaderUpkeep {
         if !state.records_volumes() && self.term.is_upgraded() {
             commands.push(WorkCommand::Volume(VolumeCommand::Enable));
         }
-        if state.network_range().is_none() && self.term.is_upgraded() {
+        let runs_tasks = self.term.settings.role == AgentRole::Tasks;
+        if runs_tasks && state.network_range().is_none() && self.term.is_upgraded() {
             commands.push(WorkCommand::Network(NetworkCommand::Enable));
         }
         self.judge(state, &mut commands);
@@ -140,6 +142,9 @@ impl LeaderUpkeep {
                 let name = &known.name;
                 let mut allocations = state.allocations_of_node(node);
                 match status {
+                    _ if self.term.settings.role == AgentRole::Volumes => {
+                        tracing::debug!("the agent of {name} is not responding");
+                    }
                     WorkNodeStatus::Down => tracing::warn!("{name} is down: its allocations are lost"),
                     _ if allocations.all(|one| one.state.status.is_terminal()) => {
                         tracing::info!("the process of {name} is not responding");

@@ -22,6 +22,11 @@ pub fn runs_jobs(visit: &PageVisit) -> bool {
     visit.request.page.dependencies.cluster_file.declaration().face().kind() == FaceKind::Nomad
 }
 
+pub fn has_volumes_and_routes(visit: &PageVisit) -> bool {
+    let declaration = visit.request.page.dependencies.cluster_file.declaration();
+    matches!(declaration.face().kind(), FaceKind::Nomad | FaceKind::Kubernetes)
+}
+
 /// Reads from Nomad's API; without a quorum, from this node's copy of the jobs.
 pub async fn read_nomad<T: DeserializeOwned + Send + 'static>(
     visit: &PageVisit,

@@ -5,7 +5,7 @@ use revoada_client::Failure;
 use revoada_scheduler::DEFAULT_NAMESPACE;
 use serde::Deserialize;
 
-use super::applications::runs_jobs;
+use super::applications::has_volumes_and_routes;
 use super::jobs::switched_off;
 use crate::parts::{ListPager, PageTone, StateBadge};
 use crate::paths::JobAddress;
@@ -81,7 +81,7 @@ struct RoutesPage<'a> {
 }
 
 pub async fn show(visit: &PageVisit) -> Result<PageView, Failure> {
-    if !runs_jobs(visit) {
+    if !has_volumes_and_routes(visit) {
         return switched_off("Routes");
     }
     let mut answer: IngressAnswer = visit.request.calls.read("/v1/ingress").await?;

@@ -6,7 +6,7 @@ use revoada_client::Failure;
 use revoada_core::text::byte_size;
 use revoada_scheduler::{CopyCondition, CopySummary, DEFAULT_NAMESPACE, VolumeCondition, VolumeSummary};
 
-use super::applications::runs_jobs;
+use super::applications::has_volumes_and_routes;
 use super::jobs::switched_off;
 use crate::calls::{nomad_path, parse};
 use crate::limits::VOLUMES_READ_WITHIN;
@@ -47,7 +47,7 @@ struct VolumesPage<'a> {
 }
 
 pub async fn show(visit: &PageVisit) -> Result<PageView, Failure> {
-    if !runs_jobs(visit) {
+    if !has_volumes_and_routes(visit) {
         return switched_off("Volumes");
     }
     let path = nomad_path(&["revoada", "volumes"], "*").flag("sizes", true).build();

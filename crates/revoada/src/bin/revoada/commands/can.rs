@@ -136,7 +136,7 @@ fn meanings(
     };
     own.extend((!runners.has_kubernetes()).then(|| selector("Node", GROUP)));
     own.extend(runners.has_jobs().then(|| selector("Job", JOBS_GROUP)));
-    own.extend(runners.has_jobs().then(|| selector("Volume", JOBS_GROUP)));
+    own.extend(runners.has_volumes_and_routes().then(|| selector("Volume", JOBS_GROUP)));
     let found = fitting(there)
         .or_else(|| fitting(own))
         .or_else(|| fitting(kinds::well_known().collect()));

@@ -81,7 +81,7 @@ pub async fn kill(context: &CommandContext, one: &LocalNodeArguments) -> Command
             .nodes
             .iter()
             .all(|other| LocalNodeProcess::find(&folder, &other.name).is_none());
-        if !is_alone {
+        if !is_alone && node.kubernetes.is_none() {
             report_dead(context, node).await;
         }
     }

@@ -248,8 +248,11 @@ async fn restore(context: &CommandContext, path: &Path, with_users: bool, yes: b
     }
     let mut within = held(inspection.entries, keys);
     if contents.contains(&SnapshotContent::Jobs) {
-        if WorkRunners::of(context).await?.has_jobs() {
+        let runners = WorkRunners::of(context).await?;
+        if runners.has_jobs() {
             within += ", and the jobs";
+        } else if runners.has_volumes_and_routes() {
+            within += ", and the records of volumes and routes";
         } else {
             note(format!(
                 "warning: the jobs of {} will not run here\nhint: {SWITCH_ON}; then restore the file again",

@@ -304,7 +304,8 @@ fn resume(
     arguments: &UpArguments,
 ) -> Result<LocalClusterRecord, CliError> {
     members::retire_removed(folder, &mut record)?;
-    let has_jobs = |node: &NodeEntry| node.jobs.is_some() || folder.node(&node.name).join(JobsConfig::FOLDER).exists();
+    let has_agent = |node: &NodeEntry| folder.node(&node.name).join(JobsConfig::FOLDER).exists();
+    let has_jobs = |node: &NodeEntry| node.jobs.is_some() || (node.kubernetes.is_none() && has_agent(node));
     if let Some(face) = &arguments.api {
         let asked = face_named(face)?.kind();
         let has = declared_face(folder)?;

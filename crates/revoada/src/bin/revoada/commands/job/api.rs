@@ -125,6 +125,14 @@ pub async fn require(context: &CommandContext) -> Result<(), CliError> {
     Err(CliError::new(ErrorKind::Unsupported, message).hint(SWITCH_ON))
 }
 
+/// Refuses a cluster that keeps no volumes.
+pub async fn require_volumes(context: &CommandContext) -> Result<(), CliError> {
+    match WorkRunners::of(context).await?.has_volumes_and_routes() {
+        true => Ok(()),
+        false => require(context).await,
+    }
+}
+
 /// Returns the first digits of an id.
 pub fn short_id(id: &str) -> &str {
     id.get(..8).unwrap_or_default()

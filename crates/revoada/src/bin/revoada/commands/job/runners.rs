@@ -23,6 +23,8 @@ pub struct WorkRunners {
     is_bridge: bool,
     is_kubernetes_bridge: bool,
     pods: PodSupport,
+    /// The cluster has feature level 7.
+    is_upgraded: bool,
 }
 
 impl WorkRunners {
@@ -40,8 +42,12 @@ impl WorkRunners {
             Some((face, backend)) => Self::declared(face, backend),
             None => Self::of_other_version(context, &status).await,
         };
-        let pods = PodSupport::at(FeatureLevel::up_to(summary.feature_level.unwrap_or_default()));
-        Ok(Self { pods, ..runners })
+        let level = FeatureLevel::up_to(summary.feature_level.unwrap_or_default());
+        Ok(Self {
+            pods: PodSupport::at(level),
+            is_upgraded: level >= FeatureLevel::up_to(7),
+            ..runners
+        })
     }
 
     /// Asks a cluster whose status does not name its API and its backend.
@@ -74,12 +80,18 @@ impl WorkRunners {
             },
             is_kubernetes_bridge: backend == B::KubeApiserver,
             pods: PodSupport::Full,
+            is_upgraded: true,
         }
     }
 
     /// Returns true if the nodes run jobs.
     pub const fn has_jobs(self) -> bool {
         matches!(self.face, FaceKind::Nomad)
+    }
+
+    /// Returns true if the nodes keep volumes and routes: for jobs, or for their own Kubernetes.
+    pub const fn has_volumes_and_routes(self) -> bool {
+        self.has_jobs() || (matches!(self.face, FaceKind::Kubernetes) && self.is_upgraded)
     }
 
     /// Returns the features of Pods that its nodes have.

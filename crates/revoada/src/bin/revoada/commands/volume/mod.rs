@@ -139,7 +139,7 @@ pub async fn run(context: &CommandContext, arguments: VolumeArguments) -> Comman
     if !(lists_names || matches!(format, OutputFormat::Table | OutputFormat::Json | OutputFormat::Yaml)) {
         return Err(context.out.unsupported(format));
     }
-    api::require(context).await?;
+    api::require_volumes(context).await?;
     match arguments.what {
         VolumeSubcommand::List(arguments) => list::list(context, &arguments).await,
         VolumeSubcommand::Inspect(volume) => list::inspect(context, &volume).await,
