@@ -14,7 +14,7 @@
 //! | 4 | 0.5.0 | users, roles and tokens; the authors and last versions of resources; one CA for the HTTPS API; the requesters of role changes and permits; addresses in `audit.log` |
 //! | 5 | 0.6.0 | jobs; untrusted nodes, and permits for many machines |
 //! | 6 | 0.7.0 | the records of images, files and rollouts; `strategy.content` in the declaration |
-//! | 7 | 0.8.0 | the leader decides when a node can be removed; the records of volumes and of their transfers |
+//! | 7 | 0.8.0 | the leader decides when a node can be removed; the records of volumes and of their transfers; the services and component settings of Kubernetes in the declaration |
 
 use std::fmt;
 
@@ -46,6 +46,8 @@ impl FeatureLevel {
     pub const CONTENT: Self = Self(6);
     /// The level from which the leader refuses a removal that a subsystem blocks.
     pub const REMOVAL_BLOCKERS: Self = Self(7);
+    /// The level from which a declaration has the services of Kubernetes, and the settings of its components.
+    pub const KUBERNETES_OPTIONS: Self = Self(7);
 
     /// Returns the level with this number.
     ///

@@ -76,6 +76,7 @@ impl ComponentConditions {
             version: String::new(),
             next: String::new(),
             detail: detail.to_owned(),
+            last_exit: None,
         };
         reported.insert(part, seen);
         true

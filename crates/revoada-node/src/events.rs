@@ -1,5 +1,5 @@
 //! Events that a node has observed and that the committed state does not keep: changes of the leader, returns of nodes,
-//! and disks that become full.
+//! exits of components, and disks that become full.
 //!
 //! Every node observes all of them, so most lists are alike; each event has an id that is the same everywhere. A node
 //! keeps its list in a file, for the time after a restart of all nodes. Rejected: committing them. Changes of the leader
@@ -12,6 +12,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use revoada_attest::NodeId;
 use revoada_core::limits;
+use revoada_core::payloads::ProgramSeen;
 use revoada_core::roles::Roles;
 use revoada_core::text::byte_size;
 use revoada_core::timestamp::Timestamp;
@@ -20,6 +21,9 @@ use revoada_mesh::files::{NodeFileSystem, read_whole, replace};
 use revoada_store::admin::{ClusterEvent, ClusterEventKind};
 
 use crate::file_warning::FileWarning;
+
+/// Number of exits of components that a node keeps, so that a crash loop does not displace all other events.
+const EXITS_MAX: usize = limits::EVENTS_MAX / 2;
 
 /// A fenced node whose work has moved elsewhere.
 #[derive(Debug, Clone)]
@@ -70,6 +74,8 @@ pub(crate) struct ObservedEvents {
     out_of_service: Option<BTreeMap<NodeId, OutOfServiceNode>>,
     /// The untrusted nodes whose heartbeats this node has received: true while they arrive.
     untrusted: BTreeMap<NodeId, bool>,
+    /// Time of the newest exit of each node's components.
+    exits_ms: BTreeMap<(NodeId, String), u64>,
     /// An event is new since the last save.
     is_new: bool,
 }
@@ -250,6 +256,30 @@ impl ObservedEvents {
         }
     }
 
+    /// Compares the newest exit of each of a node's components with the one before.
+    pub fn see_exits(&mut self, node: NodeId, name: &str, programs: &[ProgramSeen]) {
+        for program in programs {
+            let Some(exit) = &program.last_exit else { continue };
+            if self.exits_ms.insert((node, program.name.clone()), exit.at_ms) == Some(exit.at_ms) {
+                continue;
+            }
+            self.push(ClusterEvent {
+                time: Timestamp::from_ms(exit.at_ms).rfc3339_millis(),
+                event: ClusterEventKind::ComponentExited,
+                node: name.to_owned(),
+                node_id: node,
+                detail: format!("{}: {}", program.name, exit.why.replace(char::is_control, " ")),
+                id: format!("exit-{}-{}-{}", node.short(), program.name, exit.at_ms),
+            });
+            let is_exit = |event: &ClusterEvent| event.event == ClusterEventKind::ComponentExited;
+            if self.events.iter().filter(|event| is_exit(event)).count() > EXITS_MAX
+                && let Some(oldest) = self.events.iter().position(is_exit)
+            {
+                self.events.remove(oldest);
+            }
+        }
+    }
+
     fn push(&mut self, event: ClusterEvent) {
         if self.events.iter().any(|known| known.id == event.id) {
             return;
@@ -265,6 +295,7 @@ impl ObservedEvents {
 #[cfg(test)]
 mod tests {
     use revoada_attest::{Role, Transition, TransitionKind};
+    use revoada_core::payloads::{ProgramExit, ProgramState};
     use revoada_core::roles::RoleNote;
     use revoada_mesh::files::SystemFiles;
 
@@ -315,6 +346,34 @@ mod tests {
                 "leader-changed node-7 term 4"
             ]
         );
+    }
+
+    #[test]
+    fn each_exit_of_a_component_is_one_event_and_a_crash_loop_displaces_only_exits() {
+        let mut observed = ObservedEvents::default();
+        observed.see_leader(0, 3, NODE, || "node-7".to_owned());
+        let exited = |at_ms| ProgramSeen {
+            name: "kubelet".to_owned(),
+            state: ProgramState::Ready,
+            since_ms: 0,
+            address: String::new(),
+            version: String::new(),
+            next: String::new(),
+            detail: String::new(),
+            last_exit: Some(ProgramExit {
+                at_ms,
+                why: "it\nexited".to_owned(),
+            }),
+        };
+        for at_ms in [1, 1, 2] {
+            observed.see_exits(NODE, "node-7", &[exited(at_ms)]);
+        }
+        assert_eq!(lines(&observed)[1..], ["component-exited node-7 kubelet: it exited"; 2]);
+        for at_ms in 0..2 * limits::EVENTS_MAX as u64 {
+            observed.see_exits(NODE, "node-7", &[exited(at_ms)]);
+        }
+        let events = observed.events();
+        assert_eq!((events.len(), events[0].id.as_str()), (1 + EXITS_MAX, "leader-3"));
     }
 
     #[test]

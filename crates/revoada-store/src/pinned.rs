@@ -62,6 +62,7 @@ fn node() -> NodeStatus {
             version: String::new(),
             next: String::new(),
             detail: String::new(),
+            last_exit: None,
         }],
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use revoada_core::limits;
-use revoada_core::payloads::{ProgramSeen, ProgramState};
+use revoada_core::payloads::{ProgramExit, ProgramSeen, ProgramState};
 use revoada_net::socket_table::port_owner;
 use revoada_net::task;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
@@ -90,6 +90,7 @@ impl SupervisedComponent {
             version: String::new(),
             next: String::new(),
             detail: "it is starting".to_owned(),
+            last_exit: None,
         });
         let stop = CancellationToken::new();
         let supervised = ComponentSupervisor {
@@ -164,11 +165,17 @@ impl ComponentSupervisor {
             let began = Instant::now();
             let ended = match &self.launch.lifetime {
                 ComponentLifetime::OfNode => match self.start().await {
-                    Ok((process, output)) => self.supervise(process, output).await,
+                    Ok((process, output)) => self
+                        .supervise(process, output)
+                        .await
+                        .inspect(|why| self.report_exit(why)),
                     Err(why) => Some(why),
                 },
                 ComponentLifetime::OfMachine => match self.start_detached().await {
-                    Ok(process) => self.supervise_detached(process).await,
+                    Ok(process) => self
+                        .supervise_detached(process)
+                        .await
+                        .inspect(|why| self.report_exit(why)),
                     Err(why) => Some(why),
                 },
             };
@@ -471,6 +478,14 @@ impl ComponentSupervisor {
         }
     }
 
+    fn report_exit(&self, why: &str) {
+        let exit = ProgramExit {
+            at_ms: (self.launch.clock_ms)(),
+            why: why[..why.floor_char_boundary(limits::COMPONENT_DETAIL_BYTES_MAX)].to_owned(),
+        };
+        self.reports.send_modify(|seen| seen.last_exit = Some(exit));
+    }
+
     fn report(&self, state: ProgramState, detail: &str) {
         let now_ms = (self.launch.clock_ms)();
         let end = detail.floor_char_boundary(limits::COMPONENT_DETAIL_BYTES_MAX);
@@ -618,6 +633,7 @@ mod tests {
         let program = shell(dir.path(), "echo \"$1 $HOME\"; echo no such thing >&2; exit 3");
         let failing = seen(&program, |seen| seen.state == ProgramState::Failing).await;
         assert!(failing.detail.contains("exit status: 3: no such thing"), "{failing:?}");
+        assert!(failing.last_exit.unwrap().why.contains("exit status: 3"));
         let text = logged(dir.path(), |text| text.lines().count() >= 4).await;
         assert!(text.starts_with(&format!("word {}\n", dir.path().display())), "{text}");
         stopped(program).await;
@@ -695,6 +711,7 @@ mod tests {
             failing.detail.starts_with("program-missing; next attempt"),
             "{failing:?}"
         );
+        assert_eq!(failing.last_exit, None);
         stopped(missing).await;
     }
 }

@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::LazyLock;
 
 use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::kubernetes::{self, AddressRange};
+use super::kubernetes_options::KubernetesOptions;
 
 /// The API that the cluster serves.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
@@ -60,6 +62,9 @@ pub enum FaceSpec {
         #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
         #[schemars(with = "BTreeMap<String, BTreeMap<String, FlagValue>>")]
         flags: BTreeMap<String, BTreeMap<String, String>>,
+        /// The services and the settings of components.
+        #[serde(flatten)]
+        options: Box<KubernetesOptions>,
     },
     /// The HTTP API of Nomad.
     Nomad {
@@ -193,6 +198,7 @@ impl FaceSpec {
             pod_cidr: None,
             service_cidr: None,
             flags: BTreeMap::new(),
+            options: Box::default(),
         }
     }
 
@@ -203,6 +209,34 @@ impl FaceSpec {
             *programs = Some(folder.into());
         }
         spec
+    }
+
+    /// Returns the services and component settings of Kubernetes. Another API has none of them.
+    pub fn kubernetes_options(&self) -> &KubernetesOptions {
+        static NONE: LazyLock<KubernetesOptions> = LazyLock::new(KubernetesOptions::default);
+        match self {
+            Self::Kubernetes { options, .. } => options,
+            _ => &NONE,
+        }
+    }
+
+    /// Returns the services and component settings for a change; none for another API than Kubernetes.
+    pub fn kubernetes_options_mut(&mut self) -> Option<&mut KubernetesOptions> {
+        match self {
+            Self::Kubernetes { options, .. } => Some(options),
+            _ => None,
+        }
+    }
+
+    /// Returns true if the nodes get the Kubernetes binaries from the cluster, and run their own containerd.
+    pub fn has_managed_programs(&self) -> bool {
+        self.kubernetes_options().managed_programs
+    }
+
+    /// Returns true if it has a field that needs [`crate::FeatureLevel::KUBERNETES_OPTIONS`].
+    pub fn has_kubernetes_options(&self) -> bool {
+        matches!(self, Self::Kubernetes { flags, options, .. }
+            if flags.contains_key("kubelet") || **options != KubernetesOptions::default())
     }
 
     /// Returns the IP ranges of Pods and of Services: the declared ones, or the defaults.

@@ -305,11 +305,14 @@ pub(super) fn render(file: &DeclarationFile<'_>, format: DeclarationFormat) -> S
 
 fn block_body(fields: serde_json::Map<String, serde_json::Value>) -> Body {
     let structures = fields.into_iter().map(|(key, value)| match value {
-        serde_json::Value::Object(inner) => Structure::Block(Block {
-            identifier: hcl::Identifier::sanitized(&key),
-            labels: Vec::new(),
-            body: block_body(inner),
-        }),
+        // The keys of a block are identifiers.
+        serde_json::Value::Object(inner) if inner.keys().all(|key| hcl::Identifier::new(key.as_str()).is_ok()) => {
+            Structure::Block(Block {
+                identifier: hcl::Identifier::sanitized(&key),
+                labels: Vec::new(),
+                body: block_body(inner),
+            })
+        }
         value => Structure::Attribute(hcl::Attribute::new(
             hcl::Identifier::sanitized(&key),
             attribute_value(value),
@@ -320,11 +323,17 @@ fn block_body(fields: serde_json::Map<String, serde_json::Value>) -> Body {
 
 fn attribute_value(value: serde_json::Value) -> Expression {
     match value {
-        serde_json::Value::Null | serde_json::Value::Object(_) => Expression::Null,
+        serde_json::Value::Null => Expression::Null,
+        serde_json::Value::Object(fields) => {
+            let fields = fields.into_iter();
+            let fields = fields.map(|(key, value)| (ObjectKey::Expression(key.into()), attribute_value(value)));
+            Expression::Object(fields.collect())
+        }
         serde_json::Value::Bool(value) => value.into(),
-        serde_json::Value::Number(number) => match (number.as_u64(), number.as_f64()) {
-            (Some(value), _) => value.into(),
-            (None, value) => value.unwrap_or(f64::NAN).into(),
+        serde_json::Value::Number(number) => match (number.as_u64(), number.as_i64(), number.as_f64()) {
+            (Some(value), ..) => value.into(),
+            (_, Some(value), _) => value.into(),
+            (.., value) => value.unwrap_or(f64::NAN).into(),
         },
         serde_json::Value::String(text) => text.into(),
         serde_json::Value::Array(items) => Expression::Array(items.into_iter().map(attribute_value).collect()),

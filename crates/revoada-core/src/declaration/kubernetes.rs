@@ -90,8 +90,8 @@ impl FromStr for AddressRange {
     }
 }
 
-/// The flags that the nodes set themselves, by component, and those that would make an API server useless to them.
-const SET: [(&str, &[&str]); 3] = [
+/// The flags that the nodes set themselves, by component, and those on which authentication, fencing or the nodes rely.
+const SET: [(&str, &[&str]); 4] = [
     (
         "kube-apiserver",
         &[
@@ -167,7 +167,55 @@ const SET: [(&str, &[&str]); 3] = [
             "tls-private-key-file",
         ],
     ),
+    (
+        "kubelet",
+        &[
+            "anonymous-auth",
+            "authentication-token-webhook",
+            "authentication-token-webhook-cache-ttl",
+            "authorization-mode",
+            "authorization-webhook-cache-authorized-ttl",
+            "authorization-webhook-cache-unauthorized-ttl",
+            "bootstrap-kubeconfig",
+            "cert-dir",
+            "cgroups-per-qos",
+            "client-ca-file",
+            "cluster-domain",
+            "config",
+            "config-dir",
+            "container-runtime-endpoint",
+            "enable-controller-attach-detach",
+            "healthz-bind-address",
+            "healthz-port",
+            "hostname-override",
+            "kubeconfig",
+            "node-ip",
+            "port",
+            "read-only-port",
+            "register-node",
+            "root-dir",
+            "rotate-certificates",
+            "rotate-server-certificates",
+            "tls-cert-file",
+            "tls-private-key-file",
+        ],
+    ),
 ];
+
+/// Returns the field of the API that sets a flag which [`is_set_by_nodes`] reserves, if there is one.
+pub(super) fn field_for(program: &str, flag: &str) -> Option<&'static str> {
+    match (program, flag) {
+        (_, "service-account-issuer") => Some("serviceAccountIssuer"),
+        (_, "leader-elect-lease-duration" | "leader-elect-renew-deadline" | "leader-elect-retry-period") => {
+            Some("controllerLease")
+        }
+        ("kube-controller-manager", "bind-address") => Some("metrics.controllerManager"),
+        ("kube-scheduler", "bind-address") => Some("metrics.scheduler"),
+        ("kube-scheduler", "config") => Some("scheduler"),
+        ("kubelet", "config" | "config-dir") => Some("kubelet"),
+        _ => None,
+    }
+}
 
 /// Returns the names of the components that accept flags.
 pub fn programs_with_flags() -> impl Iterator<Item = &'static str> {

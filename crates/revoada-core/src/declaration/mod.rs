@@ -8,12 +8,14 @@
 mod backend;
 mod change;
 mod commented;
+mod component_config;
 mod duration;
 mod face;
 mod file;
 mod finding;
 mod format;
 mod kubernetes;
+mod kubernetes_options;
 #[cfg(test)]
 mod pinned;
 mod prescribed;
@@ -39,11 +41,13 @@ pub use backend::{BackendConfig, BackendKind, BackendSpec, FaceNeed, face_needs}
 pub use change::{
     CommittedDeclaration, DeclarationChange, DeclaredDifference, RaftPosition, differences, needs_restart, refusals,
 };
+pub use component_config::ComponentConfig;
 pub use face::{ContainerRuntime, FabricFace, FaceKind, FaceSpec};
 pub use file::{API_VERSION, KIND, schema};
 pub use finding::{DeclarationFinding, FindingCode, FindingSeverity, InvalidDeclaration};
 pub use format::{DeclarationFormat, DeclarationSyntaxError};
 pub use kubernetes::{AddressRange, NoAddressRange, is_set_by_nodes, programs_with_flags};
+pub use kubernetes_options::{DeclaredDns, KubernetesOptions, KubernetesServices, MetricsAddress, MetricsAddresses};
 pub use prescribed::{PrescribeError, prescribed_for};
 pub use strategy::{
     AttestationStrategy, ConsensusStrategy, ContentStrategy, FabricStrategy, MembershipStrategy, Placement,

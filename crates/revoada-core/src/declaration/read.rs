@@ -8,6 +8,7 @@ use super::backend::{self, BackendConfig, BackendKind, BackendSpec};
 use super::face::{self, ContainerRuntime, FabricFace, FaceKind, FaceSpec};
 use super::file::{API_VERSION, KIND};
 use super::finding::FindingCode;
+use super::kubernetes_options::KubernetesOptions;
 use super::reader::{DeclarationReader, ObjectReader};
 use super::strategy::{FabricStrategy, Placement};
 use super::tree::DocumentTree;
@@ -164,6 +165,7 @@ fn face(reader: &mut DeclarationReader, cluster: &mut ObjectReader<'_>) -> Fabri
                 "runtime",
             ],
         );
+        know_all(&mut object, &KubernetesOptions::FIELDS);
     }
     let spec = match kind {
         Some(FaceKind::Kubernetes) => FaceSpec::Kubernetes {
@@ -174,6 +176,7 @@ fn face(reader: &mut DeclarationReader, cluster: &mut ObjectReader<'_>) -> Fabri
             pod_cidr: reader.optional_text(&mut object, "podCIDR"),
             service_cidr: reader.optional_text(&mut object, "serviceCIDR"),
             flags: reader.flags(&mut object, "flags"),
+            options: Box::new(KubernetesOptions::read(reader, &mut object)),
         },
         Some(FaceKind::Nomad) => FaceSpec::Nomad {
             region: reader.text(&mut object, "region", face::nomad_region()),

@@ -246,7 +246,13 @@ impl DeclarationReader {
                 self.missing(object, key, wanted);
                 Vec::new()
             }
-            Some(DocumentTree::List(items)) => {
+            Some(tree) => self.list_of_texts(path, tree),
+        }
+    }
+
+    fn list_of_texts(&mut self, path: String, tree: &DocumentTree) -> Vec<String> {
+        match tree {
+            DocumentTree::List(items) => {
                 let mut texts = Vec::new();
                 for (nth, item) in items.iter().enumerate() {
                     match item {
@@ -256,11 +262,42 @@ impl DeclarationReader {
                 }
                 texts
             }
-            Some(other) => {
+            other => {
                 self.wrong_type(path, other, "a list of strings");
                 Vec::new()
             }
         }
+    }
+
+    /// Reads an object in which each field is a list of strings.
+    pub(super) fn texts_by_name(
+        &mut self,
+        object: &mut ObjectReader<'_>,
+        key: &'static str,
+        what: &str,
+    ) -> BTreeMap<String, Vec<String>> {
+        let names = self.optional_object(object, key, what);
+        let fields = names.fields.unwrap_or_default().iter();
+        fields
+            .map(|(name, tree)| (name.clone(), self.list_of_texts(names.at(name), tree)))
+            .collect()
+    }
+
+    pub(super) fn ports(&mut self, object: &mut ObjectReader<'_>, key: &'static str) -> Vec<u16> {
+        let (path, mut ports) = (object.at(key), Vec::new());
+        match object.get(key) {
+            None => {}
+            Some(DocumentTree::List(items)) => {
+                for (nth, item) in items.iter().enumerate() {
+                    match item {
+                        DocumentTree::Integer(port @ 0..=0xffff) => ports.push(*port as u16),
+                        other => self.wrong_type(format!("{path}[{nth}]"), other, "the number of a port"),
+                    }
+                }
+            }
+            Some(other) => self.wrong_type(path, other, "a list of ports"),
+        }
+        ports
     }
 
     /// Reads the flags of components, by component; the validation checks the names.

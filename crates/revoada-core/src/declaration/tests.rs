@@ -1,4 +1,5 @@
 mod files;
+mod kubernetes_options;
 mod syntax;
 mod validity;
 

@@ -5,6 +5,7 @@
 
 mod content;
 mod kubernetes;
+mod kubernetes_options;
 mod served;
 
 use std::sync::Arc;

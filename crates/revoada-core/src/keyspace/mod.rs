@@ -64,6 +64,8 @@ pub mod space {
 
     /// The version that all its API servers have reached.
     pub const KUBERNETES_VERSION: &[u8] = b"\0kubernetes-version";
+    /// The issuers of service account tokens that it has declared so far.
+    pub const KUBERNETES_ISSUERS: &[u8] = b"\0kubernetes-issuers";
 
     /// The record of the etcd API's users and roles.
     pub const ETCD_USERS: &[u8] = b"\0etcd-auth";

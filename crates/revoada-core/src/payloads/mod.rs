@@ -132,6 +132,18 @@ pub struct ProgramSeen {
     /// The reason why it is not ready, or what would prevent a restart; empty if nothing is wrong.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub detail: String,
+    /// Its newest exit that its node did not ask for.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_exit: Option<ProgramExit>,
+}
+
+/// An exit of a component that its node did not ask for.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProgramExit {
+    /// Its time, in milliseconds since 1970 by the node's clock.
+    pub at_ms: u64,
+    /// The reason, for people.
+    pub why: String,
 }
 
 impl ProgramSeen {

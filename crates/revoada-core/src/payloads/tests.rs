@@ -40,6 +40,7 @@ fn seen(name: &str, state: ProgramState) -> ProgramSeen {
         version: "1.36.1".to_owned(),
         next: String::new(),
         detail: String::new(),
+        last_exit: None,
     }
 }
 

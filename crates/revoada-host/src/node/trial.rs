@@ -253,6 +253,7 @@ mod tests {
             version: String::new(),
             next: String::new(),
             detail: String::new(),
+            last_exit: None,
         }
     }
 

@@ -238,6 +238,7 @@ mod tests {
                 version: "1.36.1".to_owned(),
                 next: String::new(),
                 detail: "it ended with code 1".to_owned(),
+                last_exit: None,
             }],
             address: Some(SignedAddress::sign(
                 &NodeKey::from_seed([1; 32]),

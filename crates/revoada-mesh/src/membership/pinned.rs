@@ -33,6 +33,7 @@ fn facts() -> NodeFacts {
         version: "1.36.1".to_owned(),
         next: "1.36.2".to_owned(),
         detail: "why".to_owned(),
+        last_exit: None,
     };
     let mut programs: Vec<_> = states.map(full).into();
     programs.push(ProgramSeen {

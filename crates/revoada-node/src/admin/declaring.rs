@@ -125,6 +125,13 @@ fn prepare<R: Runtime>(
         let why = "strategy.content needs a cluster whose upgrade is finished: run `revoada upgrade finish`";
         return Err(LeaderRefusal::new(ErrorKind::Conflict, why));
     }
+    if next.face().spec.has_kubernetes_options()
+        && driver.consensus.read(ReplicatedState::feature_level) < FeatureLevel::KUBERNETES_OPTIONS
+    {
+        let why = "the services of Kubernetes and the settings of its components need a cluster whose upgrade is \
+                   finished: run `revoada upgrade finish`";
+        return Err(LeaderRefusal::new(ErrorKind::Conflict, why));
+    }
     let intent = RoleIntent {
         declared_at_ms: now_ms,
         ..driver.intent(next)

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use revoada_attest::{NodeId, TransitionKind};
+use revoada_core::FeatureLevel;
 use revoada_core::fencing::FenceRecords;
 use revoada_core::keyspace::space;
 use revoada_core::limits;
@@ -33,6 +34,15 @@ impl<R: Runtime> NodeAdmin<R> {
         if let Some(leader) = leader.filter(|_| term > 0) {
             let name = || consensus.read(|state| self.name_of(state, &leader));
             observed.see_leader(now_ms, term, leader, name);
+        }
+        // An older version could read neither the file of events nor the leader's list. A node reports only the newest exit,
+        // so every check looks for them.
+        if consensus.read(ReplicatedState::feature_level) >= FeatureLevel::KUBERNETES_OPTIONS {
+            for (id, peer) in self.driver.view.borrow().iter() {
+                observed.see_exits(*id, &peer.facts.name, &peer.facts.programs);
+            }
+            let mine = self.facts.borrow();
+            observed.see_exits(self.driver.me, &mine.name, &mine.programs);
         }
         if !is_thorough {
             return;

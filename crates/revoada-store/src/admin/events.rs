@@ -27,6 +27,8 @@ pub enum ClusterEventKind {
     OutOfService,
     /// A node that was out of service takes such work again.
     InService,
+    /// A component of Kubernetes exited although its node did not stop it.
+    ComponentExited,
 }
 
 impl ClusterEventKind {
@@ -43,6 +45,7 @@ impl ClusterEventKind {
             Self::Removed => "removed",
             Self::OutOfService => "out-of-service",
             Self::InService => "in-service",
+            Self::ComponentExited => "component-exited",
         }
     }
 }

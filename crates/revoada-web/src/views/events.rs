@@ -36,7 +36,9 @@ impl PageEvent {
             time: event.time,
             kind: event.event.name(),
             tone: match event.event {
-                Kind::NodeDown | Kind::Quarantined | Kind::LowDisk | Kind::OutOfService => PageTone::Bad,
+                Kind::NodeDown | Kind::Quarantined | Kind::LowDisk | Kind::OutOfService | Kind::ComponentExited => {
+                    PageTone::Bad
+                }
                 Kind::NodeBack | Kind::Restored | Kind::InService => PageTone::Good,
                 Kind::LeaderChanged => PageTone::Accent,
                 Kind::Joined | Kind::Removed => PageTone::Plain,

@@ -257,6 +257,7 @@ fn declarable() -> impl Strategy<Value = DraftDeclaration> {
                     pod_cidr,
                     service_cidr,
                     flags: [("kube-apiserver".to_owned(), flags)].into(),
+                    options: Box::default(),
                 }
             ),
         name().prop_map(|region| FaceSpec::Nomad { region }),

@@ -277,7 +277,7 @@ fn invalid_kubernetes_cidrs_and_flags_are_reported_with_their_field() {
             json!({"flags": {"kube-scheduler": {"v": []}}}),
             "face.flags.kube-scheduler.v",
         ),
-        (json!({"flags": {"kubelet": {"v": "4"}}}), "face.flags.kubelet"),
+        (json!({"flags": {"coredns": {"v": "4"}}}), "face.flags.coredns"),
     ] {
         let mut face = report.clone();
         face["kind"] = json!("kubernetes");

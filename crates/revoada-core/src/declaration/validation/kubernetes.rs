@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::DeclarationValidator;
 use crate::declaration::face::FaceSpec;
 use crate::declaration::finding::FindingCode;
-use crate::declaration::kubernetes::{AddressRange, is_set_by_nodes, programs_with_flags};
+use crate::declaration::kubernetes::{AddressRange, field_for, is_set_by_nodes, programs_with_flags};
 use crate::declaration::reader::{join, listed};
 use crate::declaration::tree::quoted;
 use crate::host_port::HostAndPort;
@@ -28,6 +28,7 @@ impl DeclarationValidator<'_> {
             pod_cidr,
             service_cidr,
             flags,
+            options,
             ..
         } = face
         else {
@@ -64,6 +65,7 @@ impl DeclarationValidator<'_> {
             );
         }
         self.flags(flags);
+        self.kubernetes_options(options, programs.is_some());
     }
 
     fn outside(&mut self, text: &str) {
@@ -115,7 +117,7 @@ impl DeclarationValidator<'_> {
             if programs_with_flags().all(|known| known != program) {
                 let message = format!("a declaration cannot set flags of {}", quoted(program));
                 let remedy = format!(
-                    "the valid names are {}; configure kubelets in kubelet.conf.d on their servers",
+                    "the valid names are {}; configure kube-proxy in face.kubeProxy",
                     listed(programs_with_flags())
                 );
                 self.report(FindingCode::UnknownName, &path, message, remedy);
@@ -126,7 +128,11 @@ impl DeclarationValidator<'_> {
                 let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
                 if is_set_by_nodes(program, flag) {
                     let message = format!("the nodes set --{flag} of {program} themselves");
-                    self.report(FindingCode::InvalidValue, &path, message, "remove it");
+                    let remedy = field_for(program, flag).map_or_else(
+                        || "remove it".to_owned(),
+                        |field| format!("declare face.{field} instead"),
+                    );
+                    self.report(FindingCode::InvalidValue, &path, message, remedy);
                 } else if flag.starts_with('-') || flag.is_empty() || !flag.chars().all(is_plain) {
                     let message = format!("{} is not a valid flag name", quoted(flag));
                     let remedy = "write it without the leading dashes, and its value after a colon";

@@ -6,6 +6,7 @@ use std::path::Path;
 use parking_lot::Mutex;
 use revoada_core::declaration::{
     ClusterDeclaration, DeclarationFinding, DeclarationValidation, DraftDeclaration, FindingSeverity,
+    KubernetesServices,
 };
 
 use super::check;
@@ -79,6 +80,25 @@ pub fn with_absolute_paths(
         // Unchanged, so that its digest stays the same.
         false => Ok(declaration),
     }
+}
+
+/// Sets the switches of Kubernetes' services that a declaration omits: as the declaration `in_force` has them, or on for a
+/// new cluster.
+pub fn with_services(
+    declaration: ClusterDeclaration,
+    in_force: Option<&ClusterDeclaration>,
+) -> Result<ClusterDeclaration, CliError> {
+    let mut draft = declaration.draft();
+    let Some(options) = draft.face.spec.kubernetes_options_mut() else {
+        return Ok(declaration);
+    };
+    match in_force {
+        Some(in_force) => options
+            .services
+            .fill_from(&in_force.face().spec.kubernetes_options().services),
+        None => options.services.fill_from(&KubernetesServices::ALL),
+    }
+    ClusterDeclaration::validate(draft).map_err(|error| invalid(&error.findings))
 }
 
 fn absolute(path: &Path) -> Result<String, CliError> {

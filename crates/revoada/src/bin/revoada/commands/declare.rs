@@ -142,6 +142,7 @@ fn successor(
     if !errors.is_empty() {
         return Err(declaration_file::invalid(&errors));
     }
+    let next = declaration_file::with_services(next, Some(in_force))?;
     declaration_file::with_absolute_paths(next, file, Some(in_force))
 }
 

@@ -28,9 +28,9 @@ Examples:
   revoada events -f -o json         one document per line
 
 Events of nodes: node-down, node-back, leader-changed, quarantined, restored,
-low-disk, joined, removed, out-of-service, in-service. Events of jobs: crashed,
-crash-loop, check-failed, check-passed, deployed, deploy-failed. `revoada
-history` shows role changes.")]
+low-disk, joined, removed, out-of-service, in-service, component-exited. Events
+of jobs: crashed, crash-loop, check-failed, check-passed, deployed,
+deploy-failed. `revoada history` shows role changes.")]
 pub struct EventsArguments {
     /// Shows only events newer than this duration, such as 30m or 2h
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
@@ -93,6 +93,7 @@ impl ListedEvent {
         let style = match event.event {
             ClusterEventKind::NodeDown
             | ClusterEventKind::Quarantined
+            | ClusterEventKind::ComponentExited
             | ClusterEventKind::LowDisk
             | ClusterEventKind::OutOfService => TextStyle::Bad,
             ClusterEventKind::NodeBack | ClusterEventKind::Restored | ClusterEventKind::InService => TextStyle::Good,

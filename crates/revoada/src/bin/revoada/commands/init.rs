@@ -310,7 +310,7 @@ pub fn note_reboots(folders: &MachineFolders, boots: bool) {
 
 fn declaration(arguments: &InitArguments) -> Result<ClusterDeclaration, CliError> {
     if let Some(file) = &arguments.declaration {
-        return declaration_file::accept(check::read(file)?);
+        return declaration_file::with_services(declaration_file::accept(check::read(file)?)?, None);
     }
     let mut draft = prescribed_for(TOPOLOGY, usize::from(u8::MAX))
         .map_err(|error| CliError::because(error.kind(), "the cluster cannot be created", &error))?;
@@ -318,5 +318,5 @@ fn declaration(arguments: &InitArguments) -> Result<ClusterDeclaration, CliError
     if let Some(api) = &arguments.api {
         up::set_api(&mut draft, api)?;
     }
-    declaration_file::validate(draft)
+    declaration_file::with_services(declaration_file::validate(draft)?, None)
 }

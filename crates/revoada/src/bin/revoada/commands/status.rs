@@ -576,6 +576,7 @@ node-3  worker         active  alive  standby  0    1m01s  0.1.0
             version: "1.36.1".to_owned(),
             next: next.to_owned(),
             detail: detail.to_owned(),
+            last_exit: None,
         };
         let mut status = example();
         status.nodes[0].programs = vec![

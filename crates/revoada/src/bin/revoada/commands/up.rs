@@ -212,6 +212,7 @@ fn plan(
             declaration_file::validate(draft)?
         }
     };
+    let declaration = declaration_file::with_services(declaration, None)?;
     let least = check::nodes_min(&declaration);
     let has_one_node = matches!(declaration.backend().kind(), BackendKind::Memory | BackendKind::Folder);
     if has_one_node && arguments.nodes.is_none() {
