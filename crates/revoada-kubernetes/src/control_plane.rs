@@ -4,6 +4,7 @@
 //! A failed write, as on a full disk, is retried with growing pauses and reported in `status` and `health`. A node
 //! outside of the control plane reports in advance what it would lack there.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use revoada_core::keyspace::Revision;
@@ -16,11 +17,12 @@ use revoada_supervise::{
 use rustls::ClientConfig;
 use tokio::time::Instant;
 
+use super::declared_settings::{metrics_address, scheduler_config};
 use super::files::{self, KubernetesKeyFiles, KubernetesKeyFilesError};
 use super::keys::{KeysError, KubernetesKeys};
 use super::programs::KubernetesBinaries;
 use super::users::webhook::UserWebhook;
-use super::{KubernetesHost, RunningComponents, flags, in_full, keeper};
+use super::{KubernetesHost, RunningComponents, flags, in_full, issuers, keeper};
 
 /// Names of the conditions about these files: a problem with them, and a change by somebody else.
 const KEYS: &str = "keys";
@@ -79,11 +81,12 @@ impl From<TlsError> for ComponentStartError {
 
 impl KubernetesHost {
     /// Starts a component, if its files exist or can be written.
-    pub(super) fn start(&self, runs: &mut RunningComponents, name: &'static str) {
+    pub(super) fn start(self: &Arc<Self>, runs: &mut RunningComponents, name: &'static str) {
         if let Some(tls) = self.supply(&mut runs.component_files) {
             tracing::info!(component = name, "starting a control-plane component");
-            runs.programs
-                .insert(name, SupervisedComponent::start(self.launch(name, tls)));
+            let observer = (name != KUBE_APISERVER).then(|| runs.leases.follow(self, name));
+            let started = SupervisedComponent::start_observed(self.launch(name, tls), observer);
+            runs.programs.insert(name, started);
         }
     }
 
@@ -126,7 +129,8 @@ impl KubernetesHost {
     fn write(&self, component_files: &mut ControlPlaneFiles) -> Result<Arc<ClientConfig>, ComponentStartError> {
         let keys = keeper::keys(self)?;
         component_files.may_lie = true;
-        let settings = self.webhook.as_ref().map(UserWebhook::files).unwrap_or_default();
+        let mut settings = self.webhook.as_ref().map(UserWebhook::files).unwrap_or_default();
+        settings.extend(scheduler_config(self.options()));
         let files = KubernetesKeyFiles::write(&self.folder, keys, &self.place, settings, self.now())?;
         let tls = self.trusting()?;
         self.trust_tokens(Some(files.keys()));
@@ -222,26 +226,31 @@ impl KubernetesHost {
 
     fn launch(&self, name: &'static str, tls: Arc<ClientConfig>) -> ComponentLaunch {
         let place = &self.place;
-        let election_timeout = self.cluster_file.declaration().strategy().consensus.election_timeout;
+        let (options, lease) = (self.options(), self.controller_lease());
+        // One that listens on all addresses is probed on loopback.
+        let probed = |bound: SocketAddr, loopback| if bound.ip().is_unspecified() { loopback } else { bound };
         let (arguments, address, path, address_from) = match name {
-            KUBE_APISERVER => (
-                flags::api_server(place, self.webhook.is_some() && self.users_unserved().is_none()),
-                place.api_server,
-                "/readyz",
-                "kubernetes.api_server",
-            ),
-            KUBE_CONTROLLER_MANAGER => (
-                flags::controller_manager(place, election_timeout),
-                place.controller_manager,
-                "/healthz",
-                "kubernetes.controller_manager",
-            ),
-            _ => (
-                flags::scheduler(place, election_timeout),
-                place.scheduler,
-                "/readyz",
-                "kubernetes.scheduler",
-            ),
+            KUBE_APISERVER => {
+                let serves_users = self.webhook.is_some() && self.users_unserved().is_none();
+                let arguments = flags::api_server(place, serves_users, &issuers::accepted(self));
+                (arguments, place.api_server, "/readyz", "kubernetes.api_server")
+            }
+            KUBE_CONTROLLER_MANAGER => {
+                let bound = metrics_address(options.metrics.controller_manager, place.node, place.controller_manager);
+                let address = probed(bound, place.controller_manager);
+                let arguments = flags::controller_manager(bound, lease);
+                (arguments, address, "/healthz", "kubernetes.controller_manager")
+            }
+            _ => {
+                let bound = metrics_address(options.metrics.scheduler, place.node, place.scheduler);
+                let arguments = flags::scheduler(bound, lease, !options.scheduler.is_empty());
+                (
+                    arguments,
+                    probed(bound, place.scheduler),
+                    "/readyz",
+                    "kubernetes.scheduler",
+                )
+            }
         };
         let declared = flags::declared(&self.cluster_file.declaration().face().spec, name);
         let own = ["ca.crt", "accounts.pub", "accounts.key"].map(|file| self.folder.join(flags::KEYS).join(file));

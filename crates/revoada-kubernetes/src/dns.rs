@@ -8,15 +8,17 @@
 //! machine that fails takes some of the answers with it until that is noticed.
 
 use std::fs;
-use std::net::{IpAddr, Ipv4Addr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
 use axum::http::StatusCode;
+use revoada_core::declaration::{DeclaredDns, KubernetesOptions};
 use revoada_supervise::FoundBinary;
 use serde_json::{Value, json};
 
 use super::api::{KubernetesClient, KubernetesClientError};
+use super::declared_settings::metrics_address;
 use super::files;
 use super::programs::KubernetesBinaries;
 
@@ -36,20 +38,72 @@ pub(super) const ADDRESS: Ipv4Addr = Ipv4Addr::new(169, 254, 20, 10);
 /// The Service that some charts look up by name. Its address is one of the Service range.
 const SERVICE: &str = "kube-dns";
 
+/// Address of its metrics, unless they are declared for another one than loopback.
+const METRICS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 9153);
+
+/// The settings of a machine's DNS that follow from the declaration.
+pub(super) struct DnsSettings {
+    /// The address of the Service.
+    service: Ipv4Addr,
+    metrics: Option<SocketAddr>,
+    declared: DeclaredDns,
+}
+
+impl DnsSettings {
+    /// Returns those of the node at the address `node`.
+    pub fn of(options: &KubernetesOptions, node: IpAddr, service: Ipv4Addr) -> Self {
+        let metrics = options.metrics.core_dns;
+        Self {
+            service,
+            metrics: metrics.is_some().then(|| metrics_address(metrics, node, METRICS)),
+            declared: options.dns.clone(),
+        }
+    }
+
+    /// Renders the lines that the blocks of all zones have: a query reaches only one of them.
+    fn common_lines(&self) -> String {
+        let mut lines = format!("    bind {ADDRESS} {}\n    errors\n", self.service);
+        lines.extend(self.metrics.map(|address| format!("    prometheus {address}\n")));
+        if !self.declared.hosts.is_empty() {
+            // Without a file, it would also answer from the machine's /etc/hosts.
+            lines.push_str("    hosts /dev/null {\n");
+            for (name, addresses) in &self.declared.hosts {
+                lines.extend(addresses.iter().map(|address| format!("        {address} {name}\n")));
+            }
+            lines.push_str("        ttl 30\n        fallthrough\n    }\n");
+        }
+        lines
+    }
+
+    /// Renders a block for each declared zone. It never forwards to this DNS itself, which would be a loop.
+    fn zone_blocks(&self) -> String {
+        let block = |(zone, servers): (&String, &Vec<String>)| {
+            let servers = servers.iter().filter_map(|server| {
+                let with_port = server.parse::<IpAddr>().map(|address| SocketAddr::new(address, 53));
+                let server = with_port.or_else(|_| server.parse()).ok()?;
+                (![ADDRESS, self.service].map(IpAddr::V4).contains(&server.ip())).then(|| server.to_string())
+            });
+            let forward = forward_lines(&servers.collect::<Vec<_>>());
+            format!("{zone}:53 {{\n{}{forward}    cache 30\n}}\n", self.common_lines())
+        };
+        self.declared.forward.iter().map(block).collect()
+    }
+}
+
 /// Finds the binary, and prepares everything else that it needs on its machine. Blocks for a moment.
 pub(super) fn find(
     programs: Option<&KubernetesBinaries>,
     folder: &Path,
-    service: Ipv4Addr,
+    settings: &DnsSettings,
 ) -> Result<FoundBinary, String> {
     let found = programs.and_then(|programs| programs.find_any(COREDNS));
     let found = found.ok_or_else(|| format!("the binary {COREDNS} is missing, or prints no version"))?;
-    for address in [ADDRESS, service] {
+    for address in [ADDRESS, settings.service] {
         give(address)?;
     }
     let file = folder.join(COREFILE);
     let resolver = fs::read_to_string(resolver()).unwrap_or_default();
-    let text = corefile(&folder.join(KUBECONFIG), &resolver, service);
+    let text = corefile(&folder.join(KUBECONFIG), &resolver, settings);
     if !fs::read_to_string(&file).is_ok_and(|there| there == text) {
         let written = files::put(&file, &text);
         written.map_err(|error| format!("cannot write {}: {error}", file.display()))?;
@@ -91,21 +145,15 @@ pub(super) fn resolver() -> &'static Path {
 
 /// Renders the configuration. CoreDNS answers names of the cluster, and forwards all others to the machine's own DNS
 /// servers, which are in the text `resolver`. It reloads the configuration when that changes.
-fn corefile(kubeconfig: &Path, resolver: &str, service: Ipv4Addr) -> String {
-    let servers = servers(resolver, service);
-    let forward = if servers.is_empty() {
-        String::new()
-    } else {
-        format!(
-            "    forward . {} {{\n        policy sequential\n        max_concurrent 1000\n    }}\n    loop\n",
-            servers.join(" ")
-        )
-    };
+fn corefile(kubeconfig: &Path, resolver: &str, settings: &DnsSettings) -> String {
+    let mut forward = forward_lines(&servers(resolver, settings.service));
+    if !forward.is_empty() {
+        forward.push_str("    loop\n");
+    }
+    let (common, zones) = (settings.common_lines(), settings.zone_blocks());
     format!(
         ".:53 {{
-    bind {ADDRESS} {service}
-    errors
-    ready {}:{HEALTH}
+{common}    ready {}:{HEALTH}
     kubernetes cluster.local in-addr.arpa ip6.arpa {{
         kubeconfig \"{}\"
         pods insecure
@@ -115,10 +163,18 @@ fn corefile(kubeconfig: &Path, resolver: &str, service: Ipv4Addr) -> String {
     loadbalance
     reload 10s
 }}
-",
+{zones}",
         Ipv4Addr::LOCALHOST,
         kubeconfig.display()
     )
+}
+
+fn forward_lines(servers: &[String]) -> String {
+    if servers.is_empty() {
+        return String::new();
+    }
+    let servers = servers.join(" ");
+    format!("    forward . {servers} {{\n        policy sequential\n        max_concurrent 1000\n    }}\n")
 }
 
 /// Returns the servers in the text of a resolv.conf(5), without this one.
@@ -181,6 +237,30 @@ pub(super) async fn announce(api: &KubernetesClient, address: Ipv4Addr) -> Resul
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::declared_settings::options_of;
+
+    fn settings(fields: &str) -> DnsSettings {
+        let node = Ipv4Addr::new(10, 0, 0, 7).into();
+        DnsSettings::of(&options_of(fields), node, Ipv4Addr::new(10, 96, 0, 10))
+    }
+
+    #[test]
+    fn each_declared_zone_has_a_block_with_the_declared_names_and_metrics() {
+        let settings = settings(
+            "metrics: {coreDNS: node}, \
+             dns: {forward: {lan: [169.254.20.10, 'fd00::1', '10.0.0.53:5353']}, hosts: {nas.lan: [10.0.0.5]}}",
+        );
+        let text = corefile(Path::new("/f/k"), "", &settings);
+        let (main, zone) = text.split_once("}\nlan:53 {\n").unwrap();
+        for line in [
+            "prometheus 10.0.0.7:9153\n",
+            " 10.0.0.5 nas.lan\n",
+            "bind 169.254.20.10",
+        ] {
+            assert!(main.contains(line) && zone.contains(line), "{line} in {text}");
+        }
+        assert!(zone.contains("forward . [fd00::1]:53 10.0.0.53:5353 {"), "{text}");
+    }
 
     #[test]
     fn external_names_are_forwarded_to_the_hosts_resolvers_and_never_to_the_cluster_dns() {
@@ -188,7 +268,7 @@ mod tests {
             "# by hand\nsearch lan\nnameserver 10.0.0.1\nnameserver  fd00::1 \nnameserver 169.254.20.10\nnameserver\n";
         let service = Ipv4Addr::new(10, 96, 0, 10);
         assert_eq!(servers(resolver, service), ["10.0.0.1", "fd00::1"]);
-        let corefile = |resolver| corefile(Path::new("/f/k"), resolver, service);
+        let corefile = |resolver| corefile(Path::new("/f/k"), resolver, &settings(""));
         assert!(corefile(resolver).contains("forward . 10.0.0.1 fd00::1 {"));
         // A machine without DNS servers still resolves names of the cluster.
         let alone = corefile("nameserver 10.96.0.10\n");

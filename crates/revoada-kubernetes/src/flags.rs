@@ -16,12 +16,13 @@ pub(super) const KEYS: &str = "keys";
 /// The files in that folder which lead an API server to the node's webhook for users.
 pub(super) const WEBHOOK_KUBECONFIG: &str = "webhook.kubeconfig";
 pub(super) const AUTHORIZERS: &str = "authorization.json";
+/// The file in that folder with the declared configuration of the scheduler.
+pub(super) const SCHEDULER_CONFIG: &str = "scheduler.json";
 /// The domain of the server names in users' kubeconfigs. The certificates of API servers have a wildcard for it.
 pub(super) const USERS_DOMAIN: &str = ".users.revoada.internal";
 /// The socket on which the node serves the etcd API to its API server.
 pub(super) const ETCD_SOCKET: &str = "etcd.sock";
 
-const ISSUER: &str = "https://kubernetes.default.svc.cluster.local";
 /// Prefix length of the addresses for a node's Pods, which leaves 256 of them.
 const POD_BITS: u8 = 24;
 
@@ -29,10 +30,9 @@ const POD_BITS: u8 = 24;
 /// lease, how long it tries to renew the lease before it exits, and how often it tries. The next leader takes over
 /// after at most the sum of the first and the last.
 ///
-/// The values follow from the cluster's election timeout and outlast several elections, so that a network that is
-/// declared to be slow does not end the components. Their ratio is upstream's, 15 : 10 : 2.
-fn lease(election_timeout: Duration) -> [String; 3] {
-    let ms = election_timeout.as_millis() * 20;
+/// Their ratio is upstream's, 15 : 10 : 2.
+fn lease(duration: Duration) -> [String; 3] {
+    let ms = duration.as_millis();
     [
         format!("--leader-elect-lease-duration={ms}ms"),
         format!("--leader-elect-renew-deadline={}ms", ms * 10 / 15),
@@ -189,10 +189,12 @@ pub(super) fn api_hosts(place: &KubernetesAddresses) -> Vec<String> {
     .map(str::to_owned)
     .into();
     let addresses = [place.api_server, place.api, place.controller_manager, place.scheduler];
-    let addresses = addresses.map(|address| address.ip().to_string());
+    // Controller manager and scheduler show the same certificate, also on the node's address.
+    let addresses = addresses.map(|address| address.ip()).into_iter().chain([place.node]);
+    let addresses = addresses.map(|address| address.to_string());
     let outside = place.outside.as_deref().and_then(HostAndPort::split);
     let outside = outside.map(|address| address.bare_host().to_owned());
-    for host in addresses.into_iter().chain([place.name.clone()]).chain(outside) {
+    for host in addresses.chain([place.name.clone()]).chain(outside) {
         if !hosts.contains(&host) {
             hosts.push(host);
         }
@@ -200,8 +202,9 @@ pub(super) fn api_hosts(place: &KubernetesAddresses) -> Vec<String> {
     hosts
 }
 
-/// Returns the flags of an API server, which asks its node about the cluster's users if `serves_users` is set.
-pub(super) fn api_server(place: &KubernetesAddresses, serves_users: bool) -> Vec<String> {
+/// Returns the flags of an API server, which asks its node about the cluster's users if `serves_users` is set. It
+/// signs tokens as the first of the `issuers`.
+pub(super) fn api_server(place: &KubernetesAddresses, serves_users: bool, issuers: &[String]) -> Vec<String> {
     let address = place.api_server;
     let of_machines = [
         format!("--kubelet-certificate-authority={KEYS}/ca.crt"),
@@ -235,7 +238,6 @@ pub(super) fn api_server(place: &KubernetesAddresses, serves_users: bool) -> Vec
         "--requestheader-extra-headers-prefix=X-Remote-Extra-".to_owned(),
         format!("--proxy-client-cert-file={KEYS}/front-proxy.crt"),
         format!("--proxy-client-key-file={KEYS}/front-proxy.key"),
-        format!("--service-account-issuer={ISSUER}"),
         format!("--service-account-key-file={KEYS}/accounts.pub"),
         format!("--service-account-signing-key-file={KEYS}/accounts.key"),
         format!("--service-cluster-ip-range={}", place.services),
@@ -249,6 +251,11 @@ pub(super) fn api_server(place: &KubernetesAddresses, serves_users: bool) -> Vec
         "--shutdown-delay-duration=1s".to_owned(),
         "--shutdown-send-retry-after=true".to_owned(),
     ]);
+    flags.extend(
+        issuers
+            .iter()
+            .map(|issuer| format!("--service-account-issuer={issuer}")),
+    );
     if serves_users {
         flags.extend([
             format!("--authorization-config={KEYS}/{AUTHORIZERS}"),
@@ -262,19 +269,21 @@ pub(super) fn api_server(place: &KubernetesAddresses, serves_users: bool) -> Vec
     flags
 }
 
-pub(super) fn controller_manager(place: &KubernetesAddresses, election_timeout: Duration) -> Vec<String> {
+pub(super) fn controller_manager(address: SocketAddr, lease: Duration) -> Vec<String> {
     let own = [
         format!("--service-account-private-key-file={KEYS}/accounts.key"),
         format!("--root-ca-file={KEYS}/ca.crt"),
         "--use-service-account-credentials=true".to_owned(),
     ];
-    let mut flags = client("controller-manager", place.controller_manager, election_timeout);
+    let mut flags = client("controller-manager", address, lease);
     flags.extend(own);
     flags
 }
 
-pub(super) fn scheduler(place: &KubernetesAddresses, election_timeout: Duration) -> Vec<String> {
-    client("scheduler", place.scheduler, election_timeout)
+pub(super) fn scheduler(address: SocketAddr, lease: Duration, has_config: bool) -> Vec<String> {
+    let mut flags = client("scheduler", address, lease);
+    flags.extend(has_config.then(|| format!("--config={KEYS}/{SCHEDULER_CONFIG}")));
+    flags
 }
 
 /// The flags that a declaration adds for a component.
@@ -301,7 +310,7 @@ pub(super) fn declared(face: &FaceSpec, program: &str) -> DeclaredFlags {
 
 /// Returns the flags that controller manager and scheduler have in common: both use the local endpoint of the API, and
 /// answer health checks.
-fn client(name: &str, address: SocketAddr, election_timeout: Duration) -> Vec<String> {
+fn client(name: &str, address: SocketAddr, lease_duration: Duration) -> Vec<String> {
     let kubeconfig = format!("{KEYS}/{name}.kubeconfig");
     let mut flags = vec![
         format!("--kubeconfig={kubeconfig}"),
@@ -314,7 +323,7 @@ fn client(name: &str, address: SocketAddr, election_timeout: Duration) -> Vec<St
         "--profiling=false".to_owned(),
         "--leader-elect=true".to_owned(),
     ];
-    flags.extend(lease(election_timeout));
+    flags.extend(lease(lease_duration));
     flags
 }
 
@@ -373,11 +382,14 @@ mod tests {
     fn flags_that_the_nodes_set_are_reserved() {
         const ADDED: [&str; 2] = ["enable-admission-plugins", "feature-gates"];
         let place = place("a", "10.0.0.1:7100", "").unwrap();
-        let election_timeout = Duration::from_secs(1);
+        let lease = Duration::from_secs(8);
         for (program, flags) in [
-            ("kube-apiserver", api_server(&place, false)),
-            ("kube-controller-manager", controller_manager(&place, election_timeout)),
-            ("kube-scheduler", scheduler(&place, election_timeout)),
+            ("kube-apiserver", api_server(&place, false, &["https://a".to_owned()])),
+            (
+                "kube-controller-manager",
+                controller_manager(place.controller_manager, lease),
+            ),
+            ("kube-scheduler", scheduler(place.scheduler, lease, true)),
         ] {
             for flag in flags {
                 let name = flag.trim_start_matches('-').split('=').next().unwrap();
@@ -429,9 +441,9 @@ mod tests {
     }
 
     #[test]
-    fn leader_election_timeouts_of_controllers_follow_the_clusters_timeout() {
-        let lease = lease(Duration::from_millis(150));
-        assert!(lease[0].ends_with("=3000ms") && lease[1].ends_with("=2000ms") && lease[2].ends_with("=400ms"));
+    fn leader_election_timeouts_of_controllers_follow_the_lease() {
+        let lease = lease(Duration::from_secs(15));
+        assert!(lease[0].ends_with("=15000ms") && lease[1].ends_with("=10000ms") && lease[2].ends_with("=2000ms"));
     }
 
     #[test]

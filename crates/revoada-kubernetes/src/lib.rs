@@ -26,6 +26,7 @@ mod certs;
 mod conditions;
 mod config;
 mod control_plane;
+mod declared_settings;
 mod dns;
 mod events;
 mod fencing;
@@ -33,11 +34,13 @@ mod files;
 mod flags;
 mod forwarding;
 mod health;
+mod issuers;
 mod keeper;
 mod keys;
 mod kubeconfig;
 mod kubelet;
 mod leading;
+mod leases;
 mod listeners;
 mod logs;
 mod machine;
@@ -105,6 +108,7 @@ use control_plane::{ControlPlaneFiles, find};
 use flags::KubernetesAddresses;
 use keeper::{BootstrapCredentialsCache, KubernetesNodeState};
 use kubelet::OwnKubelet;
+use leases::ComponentLeases;
 use listeners::EndpointHandover;
 use machine::PodComponents;
 use programs::{KubernetesBinaries, KubernetesMinorVersion};
@@ -308,6 +312,7 @@ impl Kubernetes {
             beside.spawn(listeners::serve_api(running.clone(), servers, for_users, ended));
             beside.spawn(learn(running.consensus.clone(), knowledge_sender));
             beside.spawn(keeper::keep(running.clone()));
+            beside.spawn(issuers::remember(running.clone()));
             if running.place.has_own_machine() {
                 beside.spawn(keeper::poll_leader(running.clone(), received_sender));
                 beside.spawn(nodes::keep(running.clone()));
@@ -392,6 +397,7 @@ struct RunningComponents {
     machine: PodComponents,
     /// Files of the control-plane components.
     component_files: ControlPlaneFiles,
+    leases: ComponentLeases,
     /// Time since which this node has been outside of the control plane.
     released: Option<Instant>,
     /// Time of the last search for binaries that are not needed yet.
@@ -427,6 +433,7 @@ impl KubernetesHost {
             ticks.tick().await;
             runs.programs.retain(|_, program| !program.has_stopped());
         }
+        runs.leases.finish().await;
         runs.machine.finish_write().await;
         self.reported.lock().clear();
         self.delete_files(&mut runs.component_files);

@@ -3,13 +3,13 @@
 //!
 //! They depend on no role, and outlive the node's process, so Pods are not affected when a worker is promoted, or when
 //! a node is upgraded or killed. The components reach the cluster through the local endpoint of the API. To change the
-//! settings of a kubelet, put a `.conf` file into `kubelet.conf.d`, which upstream reads last.
+//! settings of a single kubelet, put a `.conf` file into `kubelet.conf.d`, which upstream reads last.
 
 mod credentials;
 
 use std::fs;
 use std::io::{self, Read as _, Write as _};
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -24,8 +24,9 @@ use revoada_supervise::{
 use serde_json::json;
 
 use self::credentials::{CredentialsFolder, CredentialsWritten};
-use super::dns::{self, COREDNS};
-use super::flags::KubernetesAddresses;
+use super::declared_settings::{merged, metrics_address};
+use super::dns::{self, COREDNS, DnsSettings};
+use super::flags::{self, KubernetesAddresses};
 use super::keys::is_certified;
 use super::kubelet::{KUBELET, WaitingKubelet};
 use super::{KubernetesHost, files, in_full};
@@ -49,6 +50,8 @@ const CONSISTENT_LISTS: [(&str, &str); 1] = [("KUBE_FEATURE_WatchListClient", "t
 /// Ports of their health endpoints, on loopback.
 const KUBELET_HEALTH: u16 = 10_248;
 const KUBE_PROXY_HEALTH: u16 = 10_256;
+/// Upstream's address of kube-proxy's metrics.
+const KUBE_PROXY_METRICS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 10_249);
 
 /// The part of a node that runs Pods.
 #[derive(Default)]
@@ -253,7 +256,8 @@ fn kubelet(host: &KubernetesHost, runtime: &Path) -> SupervisedComponent {
     let place = &host.place;
     let folder = host.folder.join(FOLDER);
     let path = |name: &str| folder.join(name).display().to_string();
-    let arguments = vec![
+    let declared = flags::declared(&host.cluster_file.declaration().face().spec, KUBELET);
+    let mut arguments = vec![
         format!("--config={}", path("kubelet.json")),
         format!("--config-dir={}", host.folder.join(DROP_INS).display()),
         format!("--bootstrap-kubeconfig={}", path("kubelet-first.kubeconfig")),
@@ -262,6 +266,7 @@ fn kubelet(host: &KubernetesHost, runtime: &Path) -> SupervisedComponent {
         format!("--hostname-override={}", place.name),
         format!("--node-ip={}", place.node),
     ];
+    arguments.extend(declared.arguments);
     let (runtime, own, fencing) = (runtime.to_owned(), host.kubelet.clone(), host.fencing.clone());
     let find = move || {
         fencing.check_may_start()?;
@@ -270,7 +275,8 @@ fn kubelet(host: &KubernetesHost, runtime: &Path) -> SupervisedComponent {
         own.find()
     };
     let reads = ["kubelet.json", "ca.crt"].map(|name| folder.join(name));
-    let reads = reads.into_iter().chain([host.folder.join(DROP_INS)]).collect();
+    let reads = reads.into_iter().chain([host.folder.join(DROP_INS)]);
+    let reads = reads.chain(declared.reads).collect();
     start(host, KUBELET, arguments, reads, (KUBELET_HEALTH, "/healthz"), find)
 }
 
@@ -314,8 +320,8 @@ fn coredns(host: &KubernetesHost) -> SupervisedComponent {
     let arguments = vec![format!("-conf={}", folder.join(dns::COREFILE).display())];
     let reads = vec![folder.join("ca.crt")];
     let programs = host.programs.clone();
-    let service = host.place.dns_service();
-    let find = move || dns::find(programs.as_deref(), &folder, service);
+    let settings = DnsSettings::of(host.options(), host.place.node, host.place.dns_service());
+    let find = move || dns::find(programs.as_deref(), &folder, &settings);
     start(host, COREDNS, arguments, reads, (dns::HEALTH, "/ready"), find)
 }
 
@@ -378,8 +384,17 @@ impl PodComponentFiles<'_> {
     /// Writes the settings of kubelet and kube-proxy.
     fn settings(&self, has_dns: bool) -> io::Result<()> {
         fs::create_dir_all(self.host.folder.join(DROP_INS))?;
-        self.put("kubelet.json", &self.kubelet(has_dns).to_string())?;
-        self.put("kube-proxy.json", &self.kube_proxy().to_string())
+        let options = self.host.options();
+        self.put(
+            "kubelet.json",
+            &merged(self.kubelet(has_dns), &options.kubelet).to_string(),
+        )?;
+        let mut kube_proxy = merged(self.kube_proxy(), &options.kube_proxy);
+        if options.metrics.kube_proxy.is_some() {
+            let address = metrics_address(options.metrics.kube_proxy, self.host.place.node, KUBE_PROXY_METRICS);
+            kube_proxy["metricsBindAddress"] = address.to_string().into();
+        }
+        self.put("kube-proxy.json", &kube_proxy.to_string())
     }
 
     /// `KubeletConfiguration` of kubelet.config.k8s.io/v1beta1.

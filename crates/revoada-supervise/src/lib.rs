@@ -28,5 +28,5 @@ pub use binary::{FindBinary, FoundBinary};
 pub use detached::stop_detached;
 pub use log_reader::{LogPart, LogPosition, log_begin, log_part};
 pub use probe::ReadinessProbe;
-pub use program::{ComponentLaunch, ComponentLifetime, SupervisedComponent};
+pub use program::{ComponentLaunch, ComponentLifetime, ProcessObserver, SupervisedComponent};
 pub use retry::RetryBackoff;

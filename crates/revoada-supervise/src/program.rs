@@ -71,6 +71,14 @@ pub enum ComponentLifetime {
     OfMachine,
 }
 
+/// Follows the processes of a component that ends with its node. Its methods must not block.
+pub trait ProcessObserver: Send + Sync {
+    /// Receives a part of the output. A line may be split over two parts.
+    fn wrote(&self, output: &[u8]);
+    /// The process has exited, for whatever reason. The next one starts only after this.
+    fn exited(&self);
+}
+
 /// A supervised component. If it has the lifetime of the node, dropping this kills it.
 pub struct SupervisedComponent {
     seen: watch::Receiver<ProgramSeen>,
@@ -82,6 +90,11 @@ pub struct SupervisedComponent {
 impl SupervisedComponent {
     /// Starts it, and restarts it whenever it exits by itself, with growing pauses.
     pub fn start(launch: ComponentLaunch) -> Self {
+        Self::start_observed(launch, None)
+    }
+
+    /// Starts it as [`Self::start`] does, with an observer of its processes.
+    pub fn start_observed(launch: ComponentLaunch, observer: Option<Arc<dyn ProcessObserver>>) -> Self {
         let (reports, seen) = watch::channel(ProgramSeen {
             name: launch.name.to_owned(),
             state: ProgramState::NotReady,
@@ -95,6 +108,7 @@ impl SupervisedComponent {
         let stop = CancellationToken::new();
         let supervised = ComponentSupervisor {
             launch,
+            observer,
             reports,
             stop: stop.clone(),
             last_line: Mutex::default(),
@@ -148,6 +162,7 @@ impl Drop for SupervisedComponent {
 
 struct ComponentSupervisor {
     launch: ComponentLaunch,
+    observer: Option<Arc<dyn ProcessObserver>>,
     reports: watch::Sender<ProgramSeen>,
     stop: CancellationToken,
     /// The last line of its output, which is mostly the reason for its exit.
@@ -165,10 +180,13 @@ impl ComponentSupervisor {
             let began = Instant::now();
             let ended = match &self.launch.lifetime {
                 ComponentLifetime::OfNode => match self.start().await {
-                    Ok((process, output)) => self
-                        .supervise(process, output)
-                        .await
-                        .inspect(|why| self.report_exit(why)),
+                    Ok((process, output)) => {
+                        let ended = self.supervise(process, output).await;
+                        if let Some(observer) = &self.observer {
+                            observer.exited();
+                        }
+                        ended.inspect(|why| self.report_exit(why))
+                    }
                     Err(why) => Some(why),
                 },
                 ComponentLifetime::OfMachine => match self.start_detached().await {
@@ -466,6 +484,9 @@ impl ComponentSupervisor {
         // The output is read even if the log fails, because a process with a full pipe blocks.
         while let Ok(count @ 1..) = output.read(&mut chunk).await {
             let written = &chunk[..count];
+            if let Some(observer) = &self.observer {
+                observer.wrote(written);
+            }
             if let Some(line) = written
                 .split(|byte| *byte == b'\n')
                 .rfind(|line| !line.trim_ascii().is_empty())

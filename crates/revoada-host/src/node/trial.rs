@@ -30,6 +30,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const FAILURES_MAX: u32 = 15;
 /// Number of checks until all components have to be ready.
 const POLLS_MAX: u32 = 180;
+/// Number of checks within which a kubelet or kube-proxy that outlived the restart notices its changed settings.
+const POLLS_MIN: u32 = 4;
 /// Time limit for a backend to answer with new credentials: half of the time for which the leader awaits the restart.
 const ACCESS_WAIT_MAX: Duration = Duration::from_millis(RESTART_MS_MAX / 2);
 const ACCESS_PAUSE: Duration = Duration::from_millis(100);
@@ -176,7 +178,8 @@ pub(super) async fn try_out(directory: Arc<StoredDirectory>, programs: Supervise
     let mut failures = 0;
     let mut looks = 0;
     while directory.is_trying() {
-        let waits_for = waits_for(&programs.lock(), &ready);
+        let may_be_outdated = looks < POLLS_MIN && ready.iter().any(|name| name == "kubelet");
+        let waits_for = waits_for(&programs.lock(), &ready).or(may_be_outdated.then_some(ComponentWait::UntilStarted));
         let is_over = failures >= FAILURES_MAX || looks >= POLLS_MAX;
         let noted = match waits_for {
             Some(ComponentWait::UntilReady(seen)) if is_over => {
@@ -219,7 +222,7 @@ pub(super) async fn try_out(directory: Arc<StoredDirectory>, programs: Supervise
 /// The event for which a restarted node waits.
 #[derive(Debug, PartialEq)]
 enum ComponentWait {
-    /// A component starts that ran before.
+    /// A component starts that ran before, or one that still runs with its former settings restarts.
     UntilStarted,
     /// A component becomes ready.
     UntilReady(ProgramSeen),
@@ -228,7 +231,11 @@ enum ComponentWait {
 fn waits_for(programs: &[ProgramSeen], ready: &[String]) -> Option<ComponentWait> {
     let of_name = |name: &String| programs.iter().find(|seen| seen.name == *name);
     let fails = ready.iter().filter_map(of_name).find(|seen| has_to_run(seen));
-    let is_missing = || ready.iter().any(|name| of_name(name).is_none());
+    let is_missing = || {
+        ready
+            .iter()
+            .any(|name| of_name(name).is_none_or(ProgramSeen::takes_its_turn))
+    };
     match fails {
         Some(seen) => Some(ComponentWait::UntilReady(seen.clone())),
         None => is_missing().then_some(ComponentWait::UntilStarted),
@@ -269,6 +276,9 @@ mod tests {
         assert_eq!(waits_for(&running, &before), Some(ComponentWait::UntilReady(failing)));
         assert_eq!(waits_for(&running[..1], &before), Some(ComponentWait::UntilStarted));
         assert_eq!(waits_for(&running, &before[..1]), None);
+        let mut outdated = running[0].clone();
+        outdated.next = "1.36.1".to_owned();
+        assert_eq!(waits_for(&[outdated], &before[..1]), Some(ComponentWait::UntilStarted));
         // One that another role does not need hides no failure.
         let with_missing = ["z".to_owned(), "b".to_owned()];
         assert!(matches!(

@@ -14,6 +14,7 @@ mod kubelets;
 mod machines;
 mod power;
 mod replaced;
+mod settings;
 mod traffic;
 mod users;
 
