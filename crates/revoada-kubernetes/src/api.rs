@@ -156,6 +156,15 @@ impl KubernetesClient {
         }
     }
 
+    /// Deletes the object with this uid, if it exists, and no later one of its name.
+    pub async fn delete_exactly(&self, path: &str, uid: &str) -> Result<(), KubernetesClientError> {
+        let options = serde_json::json!({"preconditions": {"uid": uid}});
+        match self.ask(Method::DELETE, path, JSON, Some(&options)).await {
+            Err(error) if matches!(error.status(), Some(StatusCode::NOT_FOUND | StatusCode::CONFLICT)) => Ok(()),
+            deleted => deleted.map(drop),
+        }
+    }
+
     async fn ask(
         &self,
         method: Method,

@@ -25,6 +25,8 @@ use super::{KubernetesHost, in_full, keeper};
 
 /// The annotation of a Pod that must not run twice, or of a StorageClass whose Pods must not.
 pub(super) const ASKS: &str = "revoada.dev/fence";
+/// The CSI driver of the cluster's own volumes, and the provisioner of its classes.
+pub(super) const VOLUME_DRIVER: &str = "volumes.revoada.dev";
 /// The annotation of a node with its newest session.
 const SESSION: &str = "revoada.dev/fence-session";
 /// Upstream's taint of a node whose Pods are stopped for certain, and the begin of the value by which this cluster finds its own; the
@@ -198,7 +200,8 @@ fn asks_for_fence(object: &Value) -> bool {
     object["metadata"]["annotations"][ASKS] == "true"
 }
 
-/// Returns true if any of these Pods, or the StorageClass of one of their volumes, has the annotation.
+/// Returns true if any of these Pods, or the StorageClass of one of their volumes, has the annotation. The leader also gives
+/// it to the claims of mirrored volumes, because their class may lack it.
 pub(super) async fn must_not_run_twice(api: &KubernetesClient, pods: &[Value]) -> Result<bool, KubernetesClientError> {
     if pods.iter().any(asks_for_fence) {
         return Ok(true);
@@ -211,15 +214,17 @@ pub(super) async fn must_not_run_twice(api: &KubernetesClient, pods: &[Value]) -
         .get("/apis/storage.k8s.io/v1/storageclasses?resourceVersion=0")
         .await?;
     let classes = classes["items"].as_array().into_iter().flatten();
+    let has_own_volumes = classes.clone().any(|class| class["provisioner"] == VOLUME_DRIVER);
     let classes: BTreeSet<&str> = classes
         .filter(|class| asks_for_fence(class))
         .filter_map(|class| class["metadata"]["name"].as_str())
         .collect();
-    if classes.is_empty() {
+    if classes.is_empty() && !has_own_volumes {
         return Ok(false);
     }
     for claim in claims {
         match api.get(&claim).await {
+            Ok(claim) if has_own_volumes && asks_for_fence(&claim) => return Ok(true),
             Ok(claim)
                 if claim["spec"]["storageClassName"]
                     .as_str()

@@ -58,6 +58,7 @@ mod routes;
 mod subsystem;
 mod users;
 pub mod volume_store;
+mod volumes;
 mod watched;
 
 use std::collections::BTreeMap;
@@ -231,6 +232,8 @@ pub struct KubernetesContext {
     pub access: AccessControl,
     /// Its audit log.
     pub audit: AuditTrail,
+    /// The cluster's volumes; none in a build without jobs.
+    pub volumes: Option<Arc<dyn volume_store::VolumeStore>>,
 }
 
 /// The Kubernetes of a running node.
@@ -297,6 +300,9 @@ impl Kubernetes {
             let ended = CancellationToken::new();
             let _guard = ended.clone().drop_guard();
             let mut beside = JoinSet::new();
+            if let Some(store) = parts.volumes.filter(|_| running.place.has_own_machine()) {
+                beside.spawn(volumes::keep(running.clone(), store, parts.etcd.bind));
+            }
             beside.spawn(listeners::serve_etcd(running.clone(), parts.etcd, ended.clone()));
             if running.place.has_own_machine() {
                 beside.spawn(admission::serve(running.clone(), parts.serve_webhook, ended.clone()));
@@ -565,6 +571,12 @@ impl KubernetesHost {
     /// Returns true if an API server is ready for clients.
     fn has_api(&self) -> bool {
         !self.servers.borrow().ready.is_empty()
+    }
+
+    /// Returns true if the declaration has volumes switched on.
+    fn has_volumes(&self) -> bool {
+        let face = &self.cluster_file.declaration().face().spec;
+        face.kubernetes_options().services.has_volumes()
     }
 
     fn has_own_pod_network(&self) -> bool {

@@ -35,10 +35,13 @@ const API_STORE: &str = "api-store";
 /// The etcd API of a node, on a socket for its API server.
 pub struct EtcdSocket {
     /// Opens the socket, for the node's own user and root.
-    pub bind: fn(&Path) -> Result<UnixListener, Box<dyn Error + Send + Sync>>,
+    pub bind: BindSocket,
     /// Serves it until the token is cancelled.
     pub serve: ServeEtcdSocket,
 }
+
+/// Opens a Unix socket for the node's own user and root, in the place of one on which nobody listens.
+pub type BindSocket = fn(&Path) -> Result<UnixListener, Box<dyn Error + Send + Sync>>;
 
 /// Serves the etcd API on a socket.
 pub type ServeEtcdSocket = Box<dyn FnOnce(UnixListener, CancellationToken) -> BoxFuture<'static, ()> + Send>;
@@ -101,10 +104,7 @@ pub(super) async fn open<T>(host: &KubernetesHost, part: &'static str, attempt: 
     }
 }
 
-fn bind_etcd(
-    host: &KubernetesHost,
-    bind: fn(&Path) -> Result<UnixListener, Box<dyn Error + Send + Sync>>,
-) -> Result<UnixListener, String> {
+fn bind_etcd(host: &KubernetesHost, bind: BindSocket) -> Result<UnixListener, String> {
     let path = host.folder.join(ETCD_SOCKET);
     let made = fs::create_dir_all(&host.folder).map_err(|error| in_full(&error));
     let bound = made.and_then(|()| bind(&path).map_err(|error| in_full(&*error)));

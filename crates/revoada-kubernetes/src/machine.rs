@@ -218,7 +218,7 @@ fn report_dns(host: &KubernetesHost, has_dns: bool) {
     host.conditions.set_state(COREDNS, ProgramState::Unused, why);
 }
 
-fn has_run_kubelet(host: &KubernetesHost) -> bool {
+pub(super) fn has_run_kubelet(host: &KubernetesHost) -> bool {
     host.folder.join(format!("{KUBELET}.pid")).exists()
 }
 
