@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use revoada::attest::Role;
-use revoada::core::declaration::FabricFace;
+use revoada::core::declaration::{DraftDeclaration, FabricFace};
 use revoada::core::payloads::{KUBE_APISERVER, ProgramState};
 use revoada::node::KubeconfigWanted;
 use revoada::store::admin::{ClusterStatus, NodeStatus};
@@ -30,9 +30,7 @@ pub const PROGRAMS_OF_MACHINES: usize = 3;
 /// For how long a client in a Pod may be without an answer while a machine is gone and nobody knows it yet. Each fifth attempt goes to a
 /// Pod that was there, and costs a second: so many in a row are as good as impossible.
 const UNANSWERED_MAX: Duration = Duration::from_secs(10);
-/// Thresholds for a test machine that has less memory and disk than a kubelet wants by default.
-const DROP_IN: &str = r#"{"apiVersion": "kubelet.config.k8s.io/v1beta1", "kind": "KubeletConfiguration",
-"evictionHard": {"memory.available": "50Mi", "nodefs.available": "1%", "imagefs.available": "1%"}}"#;
+pub const DROP_IN: &str = include_str!("../support/kubelet.conf");
 
 /// The machines go first: what runs there writes into the folder of the cluster.
 pub struct World {
@@ -49,9 +47,23 @@ impl World {
 
     /// The same with the programs of Kubernetes in a folder of their own, and so many standbys.
     pub async fn boot_with(peers: &Path, programs: &Path, standbys: u32) -> Self {
-        let machines = Machines::boot(peers, MACHINES);
+        let change = |draft: &mut DraftDeclaration| {
+            draft.face = FabricFace::new(declared(programs));
+            draft.strategy.standbys = standbys;
+        };
+        Self::boot_as(peers, "cluster-3m-nw", MACHINES, change).await
+    }
+
+    /// So many machines in a topology. `change` declares the Kubernetes.
+    pub async fn boot_as(
+        peers: &Path,
+        topology: &str,
+        count: usize,
+        change: impl FnOnce(&mut DraftDeclaration),
+    ) -> Self {
+        let machines = Machines::boot(peers, count);
         let mut world = Self {
-            cluster: prepare(&machines, programs, standbys),
+            cluster: prepare(&machines, topology, count, change),
             machines,
             kubeconfig: String::new(),
         };
@@ -94,12 +106,14 @@ impl World {
     }
 }
 
-fn prepare(machines: &Machines, programs: &Path, standbys: u32) -> TestCluster {
-    let addresses: Vec<_> = (0..MACHINES).map(Machines::address).collect();
-    let mut cluster = TestCluster::prepare_as_at("cluster-3m-nw", &addresses, |draft| {
-        draft.face = FabricFace::new(declared(programs));
-        draft.strategy.standbys = standbys;
-    });
+fn prepare(
+    machines: &Machines,
+    topology: &str,
+    count: usize,
+    change: impl FnOnce(&mut DraftDeclaration),
+) -> TestCluster {
+    let addresses: Vec<_> = (0..count).map(Machines::address).collect();
+    let mut cluster = TestCluster::prepare_as_at(topology, &addresses, change);
     machines.house(&mut cluster);
     for node in &cluster.nodes {
         let drop_ins = node.config.folder.join("kubernetes/kubelet.conf.d");

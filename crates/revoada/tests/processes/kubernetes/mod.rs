@@ -13,6 +13,7 @@ mod full;
 mod kubelets;
 mod machines;
 mod power;
+mod pulled_plug;
 mod replaced;
 mod settings;
 mod traffic;

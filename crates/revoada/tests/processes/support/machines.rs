@@ -130,6 +130,15 @@ impl Machines {
         reported(&self.command(machine, words).output().unwrap(), words)
     }
 
+    /// Returns a command that runs on the switch, as a client beside the machines.
+    pub fn beside(&self, program: &str) -> Command {
+        let prefix = self.folder.file_name().unwrap().to_str().unwrap();
+        let mut command = Command::new("ip");
+        command.args(["netns", "exec", &format!("{prefix}-net"), program]);
+        command.stdin(Stdio::null());
+        command
+    }
+
     /// Lets the container runtime of a machine stand still, or go on.
     pub fn freeze_runtime(&self, machine: usize, is_frozen: bool) {
         let signal = if is_frozen { "-STOP" } else { "-CONT" };
