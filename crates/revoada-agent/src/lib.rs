@@ -63,6 +63,7 @@ pub use backup::messages::{
 };
 pub use duplex::body_of;
 pub use helpers::{delete_volumes, helper_main, kill_tasks, stop_writers};
+pub use hooks::mirrors::copy::MIRROR_ENGINE_PORTS;
 pub use hooks::mirrors::folders::mirror_copies_folder;
 pub use hooks::network::gateway::{INGRESS_LENDER_SOCKET, INGRESS_RELAY_SOCKET};
 pub use hooks::{AllocationHook, HookError, HookedAllocation};

@@ -1,6 +1,7 @@
 //! The leader's choice of the owner. It does no I/O and reads no clock.
 //!
-//! A move resets the open connections, so the address stays where it is until its owner cannot serve or is leaving.
+//! A move resets the open connections, so the address stays where it is until its owner cannot serve or is leaving, or until
+//! a service needs it elsewhere.
 
 use std::time::Duration;
 
@@ -25,6 +26,8 @@ pub struct FloatingCandidate<N> {
     pub is_able: Option<bool>,
     /// It is drained, or a drain or a removal waits for it.
     pub is_leaving: bool,
+    /// Some services answer at the address only while it is on such a node.
+    pub is_preferred: bool,
 }
 
 impl<N> FloatingCandidate<N> {
@@ -55,8 +58,11 @@ pub fn choose_owner<'a, N: PartialEq>(
     let present = candidates.iter().find(|candidate| Some(&candidate.node) == owner);
     let working = present.filter(|present| !present.has_failed(address_answers));
     let able = || candidates.iter().filter(|candidate| candidate.can_take_over());
+    let is_best = |candidate: &&FloatingCandidate<N>| candidate.is_preferred && !candidate.is_leaving;
     let chosen = working
-        .filter(|present| !present.is_leaving)
+        .filter(is_best)
+        .or_else(|| able().find(is_best))
+        .or(working.filter(|present| !present.is_leaving))
         .or_else(|| able().find(|candidate| !candidate.is_leaving))
         // A drained node is better than none.
         .or(working)
@@ -88,6 +94,7 @@ mod tests {
                 silence: Duration::ZERO,
                 is_able: Some(true),
                 is_leaving: false,
+                is_preferred: false,
             };
             change(&mut candidate);
             candidate
@@ -123,6 +130,15 @@ mod tests {
         assert_eq!(choice('a', [UNABLE, SILENT, DOWN], None), 'a');
         assert_eq!(choice('x', [UNABLE, SILENT, FINE], None), 'c');
         assert_eq!(choice('x', [UNABLE, SILENT, DOWN], None), '-');
+    }
+
+    #[test]
+    fn the_address_moves_to_a_preferred_node_that_can_hold_it() {
+        let preferred: Change = |node| node.is_preferred = true;
+        let preferred_but_unable: Change = |node| (node.is_preferred, node.is_able) = (true, Some(false));
+        assert_eq!(choice('a', [FINE, FINE, preferred], None), 'c');
+        assert_eq!(choice('c', [preferred, FINE, preferred], None), 'c');
+        assert_eq!(choice('b', [FINE, FINE, preferred_but_unable], None), 'b');
     }
 
     #[test]

@@ -26,6 +26,8 @@ mod jobs;
 pub mod joining;
 #[cfg(feature = "kubernetes")]
 mod kubernetes;
+#[cfg(all(feature = "jobs", feature = "kubernetes"))]
+mod kubernetes_traffic;
 mod listen;
 mod login_secret;
 #[cfg(feature = "jobs")]

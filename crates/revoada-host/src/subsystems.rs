@@ -42,8 +42,9 @@ pub(crate) async fn start(
     #[cfg(feature = "jobs")]
     let jobs = list.add_if(crate::jobs::NodeJobs::start(node, host).await?);
     #[cfg(feature = "jobs")]
-    if let Some(jobs) = &jobs {
-        let ingress = list.add(jobs.ingress(node, host)?);
+    let ingress = list.add_if(jobs.as_ref().map(|jobs| jobs.ingress(node, host)).transpose()?);
+    #[cfg(feature = "jobs")]
+    if let Some(ingress) = &ingress {
         list.add(ingress.certificates());
         list.add(ingress.floating_address());
     }
@@ -56,7 +57,14 @@ pub(crate) async fn start(
     #[cfg(feature = "kubernetes")]
     {
         let fencing = list.add(crate::kubernetes::fencing(node, host)?);
-        list.add(crate::kubernetes::start(node, host, fencing.0.clone())?);
+        let kubernetes = crate::kubernetes::start(node, host, fencing.0.clone())?;
+        #[cfg(feature = "jobs")]
+        list.add_if(crate::kubernetes_traffic::KubernetesTraffic::new(
+            node,
+            ingress,
+            &kubernetes,
+        ));
+        list.add(kubernetes);
     }
     Ok(list)
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
-use revoada_certificates::CertificatesStatus;
+use revoada_certificates::{CertificatesStatus, TlsSecret};
 use revoada_core::error::ErrorKind;
 use revoada_mesh::keyspace::WallClock;
 use revoada_mesh::membership::GossipView;
@@ -37,7 +37,10 @@ pub struct IngressCertificates(Arc<CertificatesNode>);
 
 struct CertificatesNode {
     parts: EdgeParts,
-    resources: Arc<dyn StoreBackend>,
+    /// The resources with the TLS Secrets; none if Kubernetes has those.
+    resources: Option<Arc<dyn StoreBackend>>,
+    /// The TLS Secrets of Kubernetes, while the leader follows them.
+    kubernetes_secrets: watch::Sender<Option<Vec<TlsSecret>>>,
     rpc: NodeRpc,
     keyspace: Arc<dyn Keyspace>,
     gossip: watch::Receiver<GossipView>,
@@ -50,10 +53,12 @@ struct CertificatesNode {
 
 impl IngressCertificates {
     /// Makes it, and answers the calls of other nodes from now on. The TLS Secrets are among the `resources`.
-    pub fn new(node: &SubsystemContext<'_>, parts: EdgeParts, resources: Arc<dyn StoreBackend>) -> Self {
+    /// Without those they come from Kubernetes.
+    pub fn new(node: &SubsystemContext<'_>, parts: EdgeParts, resources: Option<Arc<dyn StoreBackend>>) -> Self {
         let node = Arc::new(CertificatesNode {
             parts,
             resources,
+            kubernetes_secrets: watch::Sender::default(),
             rpc: node.rpc.clone(),
             keyspace: node.keyspace.clone(),
             gossip: node.view.clone(),
@@ -63,6 +68,16 @@ impl IngressCertificates {
         });
         delivery::answer_nodes(&node);
         Self(node)
+    }
+
+    /// Replaces the TLS Secrets of Kubernetes. None says that they are not known: a running issuer keeps the last ones, and the
+    /// next issuer waits.
+    pub(crate) fn set_kubernetes_secrets(&self, secrets: Option<Vec<TlsSecret>>) {
+        self.0.kubernetes_secrets.send_if_modified(|known| {
+            let is_new = *known != secrets;
+            *known = secrets;
+            is_new
+        });
     }
 
     /// Returns the state of the certificates. It is empty unless this node leads, and has read the records.

@@ -23,6 +23,8 @@ pub struct CommittedIngress {
     pub hosts: BTreeMap<String, CertificateWish>,
     /// The nodes that should serve routes, also those that are down or drained: the trusted ones, but no witness.
     pub nodes: BTreeSet<NodeId>,
+    /// Those of them on which the floating address reaches the LoadBalancer Services of Kubernetes; empty if none has it.
+    pub preferred_holders: BTreeSet<NodeId>,
 }
 
 /// The source of the [`CommittedIngress`].

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
+use revoada_core::error::ErrorChain;
 use revoada_core::resource::{self, ResourceRef};
 use revoada_net::task;
 use revoada_scheduler::{
@@ -14,12 +15,13 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::demand::CommittedIngress;
+use crate::kubernetes_records;
 use crate::limits::{IDLE_REPORT_INTERVAL, LEADER_POLL_INTERVAL, REPORT_INTERVAL, UPKEEP_INTERVAL, VIEW_PAUSE};
 use crate::message::{NodeReport, VersionedView, ViewVersion, encode};
 use crate::node::IngressNode;
 use crate::settings::IngressSettings;
 use crate::status::IngressNodeStatus;
-use crate::term::{IngressLeader, LeaderSlot, PublishedView, ReceivedReport};
+use crate::term::{IngressLeader, KubernetesDemand, LeaderSlot, PublishedView, ReceivedReport};
 use crate::view::IngressView;
 use crate::withdrawal::PendingWithdrawals;
 
@@ -36,12 +38,16 @@ impl IngressNode {
     /// Leads whenever this node leads the jobs. Runs until it is dropped.
     pub(crate) async fn lead(&self) {
         loop {
-            if let Some(jobs) = self.parts.jobs.leading() {
+            if let Some(jobs) = self.parts.jobs.leading()
+                && let Some(kubernetes) = self.committed_kubernetes().await
+            {
                 let leader = Arc::new(IngressLeader {
                     jobs,
                     published: watch::Sender::default(),
                     index: watch::Sender::default(),
                     reports: watch::Sender::default(),
+                    kubernetes: watch::Sender::new(Arc::new(kubernetes)),
+                    followed: watch::Sender::default(),
                 });
                 let _filled = FilledSlot(&self.leading);
                 self.lead_term(&leader).await;
@@ -50,19 +56,33 @@ impl IngressNode {
         }
     }
 
+    /// Reads the routes that earlier leaders have made of Ingresses. Without them there is no view, so the nodes keep theirs.
+    async fn committed_kubernetes(&self) -> Option<KubernetesDemand> {
+        let mut demand = KubernetesDemand::default();
+        if self.has_kubernetes {
+            let read = kubernetes_records::read(&*self.keyspace).await;
+            demand.routes = read
+                .inspect_err(|error| tracing::warn!(error = %ErrorChain(error), "the ingress has no leader"))
+                .ok()?;
+        }
+        Some(demand)
+    }
+
     /// Runs until the term ends.
     async fn lead_term(&self, leader: &Arc<IngressLeader>) {
         let (cluster, began) = (leader.jobs.cluster(), Instant::now());
         let (mut states, mut reports) = (cluster.states(), leader.reports.subscribe());
         let (mut pending, mut checked) = (PendingWithdrawals::default(), began);
         let (term, mut known) = (RandomState::new().hash_one(began), None);
+        let mut demands = leader.kubernetes.subscribe();
         loop {
             let state = states.borrow_and_update().clone();
             reports.mark_unchanged();
-            let inputs = Some((state.index(), self.node_statuses(leader, &state)));
+            let kubernetes = demands.borrow_and_update().clone();
+            let inputs = Some((state.index(), self.node_statuses(leader, &state), kubernetes.clone()));
             if inputs != known {
-                let nodes = inputs.iter().flat_map(|(_, nodes)| nodes.clone()).collect();
-                if let Err(error) = self.publish(leader, &state, nodes, term).await {
+                let nodes = inputs.iter().flat_map(|(_, nodes, _)| nodes.clone()).collect();
+                if let Err(error) = self.publish(leader, &state, kubernetes, nodes, term).await {
                     tracing::warn!(%error, "this version cannot read the settings of the ingress");
                     return drop(states.changed().await);
                 }
@@ -96,6 +116,7 @@ impl IngressNode {
             tokio::select! {
                 changed = states.changed() => if changed.is_err() { return },
                 _ = reports.changed() => {}
+                _ = demands.changed() => {}
                 () = sleep(pause.min(UPKEEP_INTERVAL)) => {}
             }
         }
@@ -106,6 +127,7 @@ impl IngressNode {
         &self,
         leader: &IngressLeader,
         state: &Arc<WorkState>,
+        kubernetes: Arc<KubernetesDemand>,
         nodes: Vec<IngressNodeStatus>,
         term: u64,
     ) -> Result<(), serde_json::Error> {
@@ -115,15 +137,21 @@ impl IngressNode {
             leader.published.borrow().clone(),
             self.parts.roster.trusted(),
         );
+        let has_kubernetes = self.has_kubernetes;
         let make = move || {
-            let mut view = IngressView::of(&state, settings.as_ref());
-            view.status.nodes = nodes;
+            let mut view = IngressView::of(&state, &kubernetes.routes, settings.as_ref());
+            (view.status.nodes, view.status.kubernetes) = (nodes, has_kubernetes);
             let serves = |node: &revoada_attest::NodeId| view.servers.contains(&WorkId::of_bytes(node.as_bytes()));
+            let is_preferred = |node: &revoada_attest::NodeId| {
+                let node = state.get::<WorkNode>(&WorkId::of_bytes(node.as_bytes()));
+                node.is_some_and(|node| kubernetes.holders.contains(&node.name))
+            };
             let demand = settings.map(|settings| CommittedIngress {
                 certificates: Some(settings.certificates),
                 floating: settings.floating,
                 http_port: settings.http_port,
                 hosts: view.hosts.clone(),
+                preferred_holders: trusted.iter().copied().filter(is_preferred).collect(),
                 nodes: trusted.into_iter().filter(serves).collect(),
             });
             let demand = Arc::new(demand.unwrap_or_default());

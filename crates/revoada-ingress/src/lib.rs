@@ -3,6 +3,8 @@
 //! The leader makes one view of the scheduler's records: the proxy's table, and the state of each route. Every trusted node
 //! asks it for the next view, and reports in the same request which replicas its proxy still uses. From those reports the leader
 //! learns when a withdrawn replica may stop. A node that reaches no leader keeps its table, so routes work without a majority.
+//!
+//! In a cluster of upstream Kubernetes, the routes come from its Ingresses instead, and take the same way from the view on.
 
 #![warn(clippy::unwrap_used)]
 
@@ -13,6 +15,9 @@ mod endpoints;
 mod failure;
 mod floating;
 mod follower;
+mod kubernetes;
+mod kubernetes_leader;
+mod kubernetes_records;
 mod leader;
 mod limits;
 mod message;
@@ -30,6 +35,8 @@ mod withdrawal;
 
 pub use certificates::IngressCertificates;
 pub use floating::FloatingAddress;
+pub use kubernetes::{KubernetesObjectMap, KubernetesTrafficOptions};
+pub use kubernetes_leader::{KubernetesApi, KubernetesWriteFailed};
 pub use node::IngressParts;
 pub use revoada_proxy::{HEALTH_PATH, IpRange};
 pub use service::IngressService;

@@ -28,3 +28,11 @@ pub const SETTINGS_WAIT_MAX: Duration = Duration::from_secs(10);
 pub const SETTINGS_BYTES_MAX: usize = 64 << 10;
 /// The largest view, report or status.
 pub const MESSAGE_BYTES_MAX: usize = 64 << 20;
+/// The shortest time between two decisions about the objects of Kubernetes.
+pub const KUBERNETES_PAUSE: Duration = Duration::from_millis(50);
+/// The time for which a problem of an Ingress or a Service has to last before it becomes an Event.
+pub const WARNING_DELAY: Duration = Duration::from_secs(3);
+/// The most Pods behind one Ingress of Kubernetes. Its backends have equal shares of them.
+pub const INGRESS_PODS_MAX: usize = 10_000;
+/// The most addresses of nodes in the status of an Ingress or a Service.
+pub const STATUS_ADDRESSES_MAX: usize = 32;

@@ -34,6 +34,8 @@ pub struct IngressParts {
 
 pub(crate) struct IngressNode {
     pub parts: IngressParts,
+    /// The cluster runs upstream Kubernetes.
+    pub has_kubernetes: bool,
     pub rpc: NodeRpc,
     pub keyspace: Arc<dyn Keyspace>,
     pub feature_level: Box<dyn Fn() -> FeatureLevel + Send + Sync>,

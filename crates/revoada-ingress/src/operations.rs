@@ -15,12 +15,13 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use crate::failure::IngressFailure;
+use crate::kubernetes::{BalancerPlan, IngressEntrances};
 use crate::limits::{SETTINGS_WAIT_MAX, STATUS_WAIT_MAX};
 use crate::message::{STATUS, read_json};
 use crate::node::IngressNode;
 use crate::settings::IngressSettings;
 use crate::status::{IngressPreview, IngressStatus, RouteStatus};
-use crate::term::IngressLeader;
+use crate::term::{FollowedKubernetes, IngressLeader};
 use crate::view::{IngressView, row_of};
 
 /// The operations that only administrators may ask for.
@@ -68,6 +69,17 @@ fn moving_ports(state: &WorkState) -> Vec<RouteStatus> {
     rows
 }
 
+/// Adds the ports of Kubernetes' LoadBalancer Services. They are no part of the view, because kube-proxy forwards them.
+fn add_load_balancers(status: &mut IngressStatus, state: &WorkState, followed: Option<&FollowedKubernetes>) {
+    let settings = state.ingress().and_then(|record| IngressSettings::of(record).ok());
+    if let Some((followed, settings)) = followed.zip(settings) {
+        let entrances = IngressEntrances::of(state, &settings);
+        let plan = BalancerPlan::of(&followed.objects, Some(&entrances), &followed.options);
+        status.routes.extend(plan.rows());
+        status.problems.extend(plan.problems());
+    }
+}
+
 impl IngressNode {
     /// Runs an operation.
     pub(crate) async fn operate(
@@ -82,7 +94,7 @@ impl IngressNode {
             (STATUS, _) => json!(self.status(leader, state.index()).await),
             ("settings", None) => json!(IngressSettings::initial(self.is_local())),
             ("settings", Some(record)) => record.options.clone(),
-            ("preview", _) => json!(self.preview(state, &read_json(body).await?).await?),
+            ("preview", _) => json!(self.preview(leader, state, &read_json(body).await?).await?),
             ("enable", _) => {
                 let settings = read_json(body).await?;
                 self.check_settings(&state, &settings).await?;
@@ -125,19 +137,26 @@ impl IngressNode {
 
     async fn preview(
         &self,
+        leader: &IngressLeader,
         state: Arc<WorkState>,
         settings: &IngressSettings,
     ) -> Result<IngressPreview, IngressFailure> {
         self.check_settings(&state, settings).await?;
         let (record, settings) = (settings.to_record(self.is_local()), settings.clone());
         let now_ns = (self.clock_ms)().saturating_mul(1_000_000);
+        let (kubernetes, followed) = (leader.kubernetes.borrow().clone(), leader.followed.borrow().clone());
         let preview = move || {
-            let open = IngressView::of(&state, Some(&settings)).status.routes;
+            let status_of = |state: &WorkState| {
+                let mut status = IngressView::of(state, &kubernetes.routes, Some(&settings)).status;
+                add_load_balancers(&mut status, state, followed.as_ref());
+                status
+            };
+            let open = status_of(&state).routes;
             let open: BTreeSet<String> = open.iter().map(RouteStatus::id).collect();
             let mut trial = WorkState::clone(&state);
             let command = WorkCommand::Ingress(IngressCommand::Configure(record));
             trial.execute(command, now_ns).map_err(WorkFailure::from)?;
-            let status = IngressView::of(&trial, Some(&settings)).status;
+            let status = status_of(&trial);
             let warnings = trial.jobs_on_ingress_ports().into_iter().map(|(job, port)| {
                 let owner = route_owner(OwnerKind::Job, &job);
                 format!("{owner} has the port {port}, so the ingress cannot open it on the nodes of that job")
@@ -221,6 +240,8 @@ impl IngressNode {
                 route.certificate = Some(known.cloned().unwrap_or_default().summary(now_ms));
             }
         }
+        drop(reports);
+        add_load_balancers(&mut status, &state, leader.followed.borrow().clone().as_ref());
         status
     }
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use axum::Router;
+use revoada_core::declaration::FaceKind;
 use revoada_node::SubsystemContext;
 use revoada_node::subsystem::{Subsystem, SubsystemStop};
 use revoada_store::HealthCheck;
@@ -13,6 +14,8 @@ use tokio_util::sync::CancellationToken;
 use crate::certificates::IngressCertificates;
 use crate::demand::EdgeParts;
 use crate::floating::FloatingAddress;
+use crate::kubernetes::KubernetesTrafficOptions;
+use crate::kubernetes_leader::KubernetesApi;
 use crate::node::{IngressNode, IngressParts};
 use crate::serving::{IngressServing, ServingSettings};
 use crate::term::LeaderSlot;
@@ -37,8 +40,11 @@ impl IngressService {
             roster: parts.roster.clone(),
             serving: serving.clone(),
         };
+        let has_kubernetes = node.cluster_file.declaration().face().kind() == FaceKind::Kubernetes;
+        let resources = (!has_kubernetes).then(|| parts.resources.clone());
         let node = Arc::new(IngressNode {
-            certificates: IngressCertificates::new(node, edge.clone(), parts.resources.clone()),
+            has_kubernetes,
+            certificates: IngressCertificates::new(node, edge.clone(), resources),
             floating: FloatingAddress::new(node, edge, parts.name.clone(), parts.program.clone()),
             parts,
             rpc: node.rpc.clone(),
@@ -70,6 +76,12 @@ impl IngressService {
     /// Returns the subsystem of its floating address.
     pub fn floating_address(&self) -> FloatingAddress {
         self.0.floating.clone()
+    }
+
+    /// On the leader, serves the Ingresses and the LoadBalancer Services of Kubernetes. Call it again whenever it returns. The
+    /// routes stay as they are while it does not run. Cancel-safe.
+    pub async fn follow_kubernetes(&self, api: &dyn KubernetesApi, options: &KubernetesTrafficOptions) {
+        Box::pin(self.0.follow_kubernetes(api, options)).await;
     }
 
     /// Returns the metrics of this node's ingress, in Prometheus' text format without an end marker.

@@ -16,6 +16,9 @@ pub struct IngressStatus {
     pub stale: bool,
     /// All nodes are on one machine, and serve HTTP only on its loopback address.
     pub local: bool,
+    /// The routes come from upstream Kubernetes.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub kubernetes: bool,
     /// The port for plain HTTP.
     pub http_port: u16,
     /// The port for HTTPS.
@@ -46,9 +49,9 @@ pub struct RouteStatus {
     pub port: u16,
     /// The namespace of its job or Ingress.
     pub namespace: String,
-    /// The name of its job; empty for the route of an Ingress.
+    /// The name of its job; empty for the route of an Ingress, and for a port of a LoadBalancer Service.
     pub job: String,
-    /// The name of its Ingress; empty for the route of a job.
+    /// The name of its Ingress; empty for all other routes and ports.
     pub ingress: String,
     /// The service that it leads to.
     pub service: String,
@@ -69,8 +72,11 @@ pub struct RouteStatus {
 }
 
 impl RouteStatus {
-    /// Returns `JOB/SERVICE` or `INGRESS/SERVICE`.
+    /// Returns `JOB/SERVICE` or `INGRESS/SERVICE`, or the name of a LoadBalancer Service.
     pub fn service_name(&self) -> String {
+        if self.job.is_empty() && self.ingress.is_empty() {
+            return self.service.clone();
+        }
         format!("{}{}/{}", self.job, self.ingress, self.service)
     }
 

@@ -1,6 +1,6 @@
 //! What the leader's loop shares with the handlers of requests during one term.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::demand::{CommittedIngress, IngressDemand};
+use crate::kubernetes::{KubernetesObjects, KubernetesRoutes, KubernetesTrafficOptions};
 use crate::limits::{ANSWER_WAIT_MAX, REPORT_INTERVAL};
 use crate::message::{NodeReport, ViewVersion};
 use crate::view::IngressView;
@@ -37,6 +38,22 @@ impl ReceivedReport {
     }
 }
 
+/// What upstream Kubernetes asks of the ingress.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct KubernetesDemand {
+    /// The committed Ingresses.
+    pub routes: KubernetesRoutes,
+    /// The names of the nodes that should hold the floating address; empty if any may.
+    pub holders: BTreeSet<String>,
+}
+
+/// The objects of Kubernetes, and the options under which they are followed.
+#[derive(Clone)]
+pub(crate) struct FollowedKubernetes {
+    pub objects: KubernetesObjects,
+    pub options: KubernetesTrafficOptions,
+}
+
 /// One term of this node as the leader.
 pub(crate) struct IngressLeader {
     pub jobs: JobsLeader,
@@ -44,6 +61,9 @@ pub(crate) struct IngressLeader {
     /// The index of the last state that the published view is right for.
     pub index: watch::Sender<u64>,
     pub reports: watch::Sender<BTreeMap<WorkId, ReceivedReport>>,
+    pub kubernetes: watch::Sender<Arc<KubernetesDemand>>,
+    /// None until an API server has listed them.
+    pub followed: watch::Sender<Option<FollowedKubernetes>>,
 }
 
 /// The leader's part, from its first view until its term ends. Cloning it is cheap.

@@ -1,4 +1,5 @@
-//! The proxy's table and the state of the routes, as a pure function of the scheduler's records.
+//! The proxy's table and the state of the routes, as a pure function of the scheduler's records and of the
+//! Ingresses of Kubernetes.
 
 #[cfg(test)]
 mod tests;
@@ -14,12 +15,13 @@ use revoada_routes::{
     RouteOwner, RoutePath, RouteSet,
 };
 use revoada_scheduler::{
-    Allocation, ClientStatus, IngressRecord, JobVersion, PortProtocol, RouteRecord, WorkId, WorkNode, WorkState,
-    routes_of_job,
+    Allocation, ClientStatus, IngressRecord, JobVersion, PortProtocol, RouteRecord, WorkId, WorkNode, WorkNodeStatus,
+    WorkState, routes_of_job,
 };
 use serde::{Deserialize, Serialize};
 
 use crate::endpoints::{EndpointFinder, FormerRoute, ServiceEndpoints};
+use crate::kubernetes::KubernetesRoutes;
 use crate::settings::IngressSettings;
 use crate::status::{IngressStatus, RouteProblem, RouteStatus};
 
@@ -53,7 +55,7 @@ impl IngressView {
     }
 
     /// Makes the view of a state. `settings` are those of its record.
-    pub fn of(state: &WorkState, settings: Option<&IngressSettings>) -> Self {
+    pub fn of(state: &WorkState, kubernetes: &KubernetesRoutes, settings: Option<&IngressSettings>) -> Self {
         let withdrawn = state
             .all::<Allocation>()
             .filter(|one| one.ingress.withdrawn_ns.is_some());
@@ -73,6 +75,11 @@ impl IngressView {
             state,
             record,
             finder: EndpointFinder::new(state),
+            kubernetes,
+            down_nodes: servers()
+                .filter(|node| node.status == WorkNodeStatus::Down)
+                .map(|node| &*node.name)
+                .collect(),
             former_routes: RefCell::default(),
             table: proxy::ProxyTable {
                 http: Some(SocketAddr::new(web, record.http_port)),
@@ -84,7 +91,9 @@ impl IngressView {
             },
             rows: Vec::new(),
         };
-        let (plan, mut hosts) = (state.route_plan(), BTreeMap::<String, CertificateWish>::new());
+        // A cluster runs either Kubernetes or jobs.
+        let plan = kubernetes.plan().unwrap_or_else(|| state.route_plan());
+        let mut hosts = BTreeMap::<String, CertificateWish>::new();
         for planned @ PlannedRoute { owner, route } in &plan.http {
             builder.add_route(planned);
             if let (RouteHost::Name(name), true) = (&route.host, route.https) {
@@ -108,6 +117,7 @@ impl IngressView {
                 .flat_map(|routes| &routes.notes);
             notes.map(|note| problem(&record.owner, note))
         });
+        let notes = notes.chain(kubernetes.notes().map(|(owner, note)| problem(owner, note)));
         let refusals = plan
             .refusals
             .iter()
@@ -138,6 +148,8 @@ struct ViewBuilder<'a> {
     state: &'a WorkState,
     record: &'a IngressRecord,
     finder: EndpointFinder<'a>,
+    kubernetes: &'a KubernetesRoutes,
+    down_nodes: BTreeSet<&'a str>,
     /// The routes of older versions that still have replicas, by the index that created each version.
     former_routes: RefCell<BTreeMap<(String, u64), RouteSet>>,
     table: proxy::ProxyTable,
@@ -257,9 +269,11 @@ impl ViewBuilder<'_> {
                     }
                 };
                 let former = |version: &JobVersion| self.ask_former(version, &in_former);
-                let endpoints =
+                let of_kubernetes = self.kubernetes.endpoints(owner, target, &self.down_nodes);
+                let endpoints = of_kubernetes.unwrap_or_else(|| {
                     self.finder
-                        .of_route(owner, (&target.service, &target.port), PortProtocol::Tcp, &former);
+                        .of_route(owner, (&target.service, &target.port), PortProtocol::Tcp, &former)
+                });
                 let is_hopeless = endpoints.is_hopeless;
                 backend.replicas = counted(endpoints, row);
                 if is_hopeless {

@@ -26,6 +26,7 @@ mod certs;
 mod conditions;
 mod config;
 mod control_plane;
+mod controllers;
 mod declared_settings;
 mod dns;
 mod events;
@@ -95,6 +96,7 @@ use tokio_util::sync::CancellationToken;
 
 pub use admission::ServeWebhook;
 pub use config::KubernetesPlace;
+pub use controllers::{ControllerClient, KubernetesControllers};
 #[cfg(feature = "testing")]
 pub use keeper::{begin_rotation, is_locked_out, put_keys_of};
 pub use kubeconfig::{KUBECONFIG_EXTENSION, KubeconfigMade};

@@ -15,6 +15,7 @@ use revoada_store::HealthCheck;
 use revoada_store::admin::departure::{Departure, DepartureBlocker};
 use tokio_util::sync::CancellationToken;
 
+use super::controllers::KubernetesControllers;
 use super::health::KubernetesApiHealth;
 use super::keeper::{self, BootstrapCredentialsCache};
 use super::{Kubernetes, forwarding};
@@ -37,6 +38,11 @@ impl KubernetesSubsystem {
             admissions: BootstrapCredentialsCache::default(),
             running,
         }
+    }
+
+    /// Returns the way to run controllers on the leader; none unless the cluster declares the Kubernetes API.
+    pub fn controllers(&self) -> Option<KubernetesControllers> {
+        Some(KubernetesControllers(self.running.as_ref()?.host.clone()))
     }
 }
 

@@ -4,6 +4,7 @@
 //! no longer has that version, and after any other failure, because a restore may have replaced the data meanwhile.
 
 use std::collections::BTreeMap;
+use std::convert::identity;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,13 +36,18 @@ pub(super) struct WatchedObjects {
 impl WatchedObjects {
     /// Starts to follow the collection at `path`, which may have a query with selectors.
     pub fn start(api: Arc<KubernetesClient>, path: &str) -> Self {
+        Self::start_trimmed(api, path, identity)
+    }
+
+    /// The same, but it keeps only what `trim` returns of each object. That must include its name and its namespace.
+    pub fn start_trimmed(api: Arc<KubernetesClient>, path: &str, trim: fn(Value) -> Value) -> Self {
         let (sender, objects) = watch::channel(None);
         let path = path.to_owned();
         let mut task = JoinSet::new();
         task.spawn(async move {
             let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
             loop {
-                if let Err(error) = follow(&api, &path, &sender, &mut backoff).await {
+                if let Err(error) = follow(&api, &path, trim, &sender, &mut backoff).await {
                     tracing::debug!(%error, path, "a watch of Kubernetes objects failed");
                 }
                 backoff.wait().await;
@@ -76,13 +82,14 @@ pub(super) fn key_of(object: &Value) -> String {
 async fn follow(
     api: &KubernetesClient,
     path: &str,
+    trim: fn(Value) -> Value,
     sender: &watch::Sender<Option<Arc<Objects>>>,
     backoff: &mut Backoff,
 ) -> Result<(), KubernetesClientError> {
     let silent = |error: &dyn std::fmt::Display| KubernetesClientError::Silent(format!("watch of {path}: {error}"));
     let list = api.get(path).await?;
     let mut version = version_of(&list);
-    sender.send_replace(Some(Arc::new(listed(list))));
+    sender.send_replace(Some(Arc::new(listed(list, trim))));
     let (join, seconds) = (if path.contains('?') { '&' } else { '?' }, WATCH_LASTS.as_secs());
     loop {
         let opened = Instant::now();
@@ -96,12 +103,15 @@ async fn follow(
         {
             let frame = frame.map_err(|error| silent(&error))?;
             unread.extend_from_slice(frame.data_ref().map_or(&[][..], |data| data));
-            for event in take_events(&mut unread).map_err(|error| silent(&error))? {
+            for mut event in take_events(&mut unread).map_err(|error| silent(&error))? {
                 if event["type"] == "ERROR" {
                     return Ok(());
                 }
                 backoff.reset();
                 version = version_of(&event["object"]);
+                if let Some(object) = event.get_mut("object") {
+                    *object = trim(object.take());
+                }
                 sender.send_if_modified(|objects| objects.as_mut().is_some_and(|objects| apply(objects, event)));
             }
             if unread.len() > limits::KUBERNETES_ANSWER_BYTES_MAX {
@@ -118,13 +128,13 @@ fn version_of(object: &Value) -> String {
 }
 
 /// Returns the objects of a list. Its items lack the type, which the list has.
-fn listed(mut list: Value) -> Objects {
+fn listed(mut list: Value, trim: fn(Value) -> Value) -> Objects {
     let items = list.get_mut("items").and_then(Value::as_array_mut).map(std::mem::take);
     let kind = list["kind"].as_str().and_then(|kind| kind.strip_suffix("List"));
     let objects = items.into_iter().flatten().filter(Value::is_object).map(|mut object| {
         object["kind"] = kind.into();
         object["apiVersion"] = list["apiVersion"].clone();
-        (key_of(&object), Arc::new(object))
+        (key_of(&object), Arc::new(trim(object)))
     });
     objects.collect()
 }
@@ -158,10 +168,13 @@ mod tests {
     #[test]
     fn listed_objects_get_their_type() {
         let item = json!({"metadata": {"name": "a", "namespace": "n"}});
-        let objects = listed(json!({"kind": "ServiceList", "apiVersion": "v1", "items": [item]}));
+        let objects = listed(
+            json!({"kind": "ServiceList", "apiVersion": "v1", "items": [item]}),
+            identity,
+        );
         let expected = json!({"kind": "Service", "apiVersion": "v1", "metadata": {"name": "a", "namespace": "n"}});
         assert_eq!(*objects["n/a"], expected);
-        assert!(listed(json!({"items": null})).is_empty());
+        assert!(listed(json!({"items": null}), identity).is_empty());
     }
 
     #[test]

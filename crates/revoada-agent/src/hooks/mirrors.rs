@@ -8,7 +8,7 @@
 //! lost its record in a restore.
 
 pub(crate) mod binding;
-mod copy;
+pub mod copy;
 mod fill;
 pub(crate) mod folders;
 pub(crate) mod machine;

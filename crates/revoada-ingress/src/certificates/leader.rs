@@ -21,7 +21,7 @@ use revoada_store::{Consistency, Keyspace};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::secrets::TlsSecrets;
+use super::secrets::{StoredSecrets, TlsSecrets};
 use super::{CertificatesNode, LOOK_INTERVAL};
 use crate::demand::{CommittedIngress, IngressDemand};
 
@@ -188,7 +188,10 @@ impl CertificatesNode {
             .map_err(|error| stopped(&error))?
             .entries;
         drop(view);
-        let mut secrets = TlsSecrets::read(&*self.resources).await?;
+        let mut secrets = match &self.resources {
+            Some(resources) => TlsSecrets::Stored(StoredSecrets::read(&**resources).await?),
+            None => TlsSecrets::of_kubernetes(self.kubernetes_secrets.subscribe()).await,
+        };
         let records = entries.iter().filter_map(|entry| {
             Some((
                 str::from_utf8(&entry.key[RECORDS.len()..]).ok()?,

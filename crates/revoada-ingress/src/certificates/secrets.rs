@@ -7,9 +7,50 @@ use revoada_certificates::{InvalidCertificate, IssuerStopped, TlsSecret, check_s
 use revoada_core::error::ErrorChain;
 use revoada_core::resource::{Resource, ResourceRef};
 use revoada_store::{KindFilter, StoreBackend, StoreError, WatchEvent, WatchRequest, WatchStream};
+use tokio::sync::watch;
 
-/// The TLS Secrets of all namespaces, and the watch that keeps them current.
-pub(super) struct TlsSecrets {
+/// The TLS Secrets of all namespaces.
+pub(super) enum TlsSecrets {
+    Stored(StoredSecrets),
+    /// The last known ones of upstream Kubernetes, and their changes.
+    Kubernetes(Vec<TlsSecret>, watch::Receiver<Option<Vec<TlsSecret>>>),
+}
+
+impl TlsSecrets {
+    /// Waits until those of Kubernetes are known. Meanwhile the nodes keep the certificates that they have.
+    pub async fn of_kubernetes(mut changes: watch::Receiver<Option<Vec<TlsSecret>>>) -> Self {
+        changes.mark_changed();
+        Self::Kubernetes(next_known(&mut changes).await, changes)
+    }
+
+    /// Waits until one of them changes. Cancel-safe.
+    pub async fn changed(&mut self) -> Result<(), IssuerStopped> {
+        match self {
+            Self::Stored(stored) => stored.changed().await?,
+            Self::Kubernetes(known, changes) => *known = next_known(changes).await,
+        }
+        Ok(())
+    }
+
+    pub fn all(&self) -> Vec<TlsSecret> {
+        match self {
+            Self::Stored(stored) => stored.secrets.values().cloned().collect(),
+            Self::Kubernetes(known, _) => known.clone(),
+        }
+    }
+}
+
+async fn next_known(changes: &mut watch::Receiver<Option<Vec<TlsSecret>>>) -> Vec<TlsSecret> {
+    loop {
+        changes.changed().await.expect("the node holds the sender");
+        if let Some(secrets) = changes.borrow_and_update().clone() {
+            return secrets;
+        }
+    }
+}
+
+/// The TLS Secrets among the resources, and the watch that keeps them current.
+pub(super) struct StoredSecrets {
     events: WatchStream,
     secrets: BTreeMap<ResourceRef, TlsSecret>,
 }
@@ -32,7 +73,7 @@ pub(crate) fn refuse_wrong_key(resource: &Resource) -> Result<(), StoreError> {
     }
 }
 
-impl TlsSecrets {
+impl StoredSecrets {
     /// Reads all that exist. With only some of them, hosts would lose their own certificates for a moment.
     pub async fn read(resources: &dyn StoreBackend) -> Result<Self, IssuerStopped> {
         let events = resources.watch(WatchRequest::of(KindFilter::of("", "Secret"))).await;
@@ -45,7 +86,7 @@ impl TlsSecrets {
     }
 
     /// Waits until one of them changes. Cancel-safe.
-    pub async fn changed(&mut self) -> Result<(), IssuerStopped> {
+    async fn changed(&mut self) -> Result<(), IssuerStopped> {
         while self.follow_event().await? != Some(true) {}
         Ok(())
     }
@@ -78,9 +119,5 @@ impl TlsSecrets {
             None => self.secrets.remove(&reference),
         };
         Ok(Some(is_tls || before.is_some()))
-    }
-
-    pub fn all(&self) -> Vec<TlsSecret> {
-        self.secrets.values().cloned().collect()
     }
 }

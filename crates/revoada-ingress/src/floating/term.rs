@@ -95,6 +95,7 @@ impl FloatingTerm {
             is_dead: facts.dead.contains(node),
             silence: self.silence(node, now),
             is_able: self.reports.get(node).map(|(report, _)| report.obstacle.is_none()),
+            is_preferred: false,
             is_leaving: facts.cordoned.contains(node) || self.leaving.get(node).is_some_and(|until| now < *until),
         });
         candidates.collect()
@@ -118,7 +119,11 @@ impl FloatingTerm {
             // The nodes have to report about the new address first.
             next.owner = None;
         } else {
-            let candidates = self.candidates(&next.nodes, facts, now);
+            let mut candidates = self.candidates(&next.nodes, facts, now);
+            let preferred = committed.map(|committed| &committed.preferred_holders);
+            for candidate in &mut candidates {
+                candidate.is_preferred = preferred.is_some_and(|nodes| nodes.contains(&candidate.node));
+            }
             next.owner = choose_owner(before.owner.as_ref(), &candidates, self.address_answers).copied();
         }
         // A node has seen a higher epoch than the record's if the cluster was recovered from an older state.

@@ -71,7 +71,11 @@ impl ViewBench {
     }
 
     fn view(&self) -> IngressView {
-        IngressView::of(&self.0, Some(&IngressSettings::initial(false)))
+        IngressView::of(
+            &self.0,
+            &KubernetesRoutes::default(),
+            Some(&IngressSettings::initial(false)),
+        )
     }
 
     fn addresses(&self) -> Vec<proxy::ReplicaAddress> {

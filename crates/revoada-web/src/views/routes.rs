@@ -120,13 +120,14 @@ fn row(route: &ListedRoute) -> RouteRow<'_> {
         None => PageTone::Good,
     };
     let namespace = (route.namespace != DEFAULT_NAMESPACE).then(|| format!(" in {}", route.namespace));
+    // The port of a LoadBalancer Service has neither a job nor an Ingress.
+    let owner = Some(format!("{}{}/", route.job, route.ingress)).filter(|owner| owner != "/");
     RouteRow {
         of: route,
         is_link: route.protocol.starts_with("http") && route.url.starts_with("http") && !route.host.starts_with('*'),
         service: format!(
-            "{}{}/{}{}",
-            route.job,
-            route.ingress,
+            "{}{}{}",
+            owner.unwrap_or_default(),
             route.service,
             namespace.unwrap_or_default()
         ),

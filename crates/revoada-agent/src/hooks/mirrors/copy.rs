@@ -17,8 +17,8 @@ use tokio::sync::watch;
 
 use super::{NodeMirrors, RestartUsers, folders};
 
-/// The TCP ports of engines. Each takes the first one that is free.
-const ENGINE_PORTS: RangeInclusive<u16> = 7_400..=7_655;
+/// The TCP ports of the engines of mirrored volumes. Each takes the first one that is free.
+pub const MIRROR_ENGINE_PORTS: RangeInclusive<u16> = 7_400..=7_655;
 /// The first and the longest pause after a failure.
 pub(super) const RETRY: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(15));
 /// The number of failed mounts in a row after which another copy takes over, if one can.
@@ -187,7 +187,7 @@ impl<'a> CopyKeeper<'a> {
                 IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
                 IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
             },
-            ports: ENGINE_PORTS,
+            ports: MIRROR_ENGINE_PORTS,
             peers: peers.collect(),
         }
     }

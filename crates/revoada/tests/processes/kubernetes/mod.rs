@@ -15,6 +15,7 @@ mod machines;
 mod power;
 mod pulled_plug;
 mod replaced;
+mod services;
 mod settings;
 mod traffic;
 mod users;

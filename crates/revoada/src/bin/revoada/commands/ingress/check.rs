@@ -165,13 +165,14 @@ async fn probe(address: SocketAddr, is_own: bool) -> RouteCheck {
     }
 }
 
-fn judge_route(route: &RouteStatus) -> RouteCheck {
+fn judge_route(status: &IngressStatus, route: &RouteStatus) -> RouteCheck {
     let (url, service) = (&route.url, service_of(route));
     let counted = format!(
         "{} of {} replicas of {service} are ready for {url}",
         route.ready, route.replicas
     );
     let look = match route.job.is_empty() {
+        true if status.kubernetes => format!("`kubectl get pods -n {}`", route.namespace),
         true => "`revoada job list`".to_owned(),
         false => format!(
             "`revoada job status {}`",
@@ -252,7 +253,7 @@ async fn check_all(status: &IngressStatus, routes: &[(&RouteStatus, Option<Strin
     );
     checks.extend(routes.iter().filter_map(|(route, _)| judge_certificate(status, route)));
     checks.dedup();
-    checks.extend(routes.iter().map(|(route, _)| judge_route(route)));
+    checks.extend(routes.iter().map(|(route, _)| judge_route(status, route)));
     checks
 }
 
@@ -270,9 +271,11 @@ pub async fn run(context: &CommandContext, CheckArguments { name }: &CheckArgume
         .map(|problem| CheckVerdict::Warning.on("route", format!("{}: {}", problem.name, problem.message)))
         .collect();
     if routes.is_empty() {
-        let remedy = format!(
-            "`revoada ingress` lists the routes, and a service gets this one with x-ports: [\"{host}:PORT/https\"]"
-        );
+        let way = match status.kubernetes {
+            true => format!("`kubectl create ingress NAME --rule='{host}/*=SERVICE:PORT'`"),
+            false => format!("x-ports: [\"{host}:PORT/https\"]"),
+        };
+        let remedy = format!("`revoada ingress` lists the routes, and a service gets this one with {way}");
         checks.push(CheckVerdict::Failed.on("route", format!("there is no route for {name}; {remedy}")));
     } else {
         checks.extend(check_all(&status, &routes).await);

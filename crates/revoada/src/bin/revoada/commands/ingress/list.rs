@@ -61,6 +61,9 @@ pub fn describe(context: &CommandContext, status: &IngressStatus) -> String {
         table.row(cells.into_iter().take(columns).map(TableCell::from));
     }
     let mut text = match status.routes.is_empty() {
+        true if status.kubernetes => {
+            "there are no routes yet; apply an Ingress, or a Service of the type LoadBalancer\n".to_owned()
+        }
         true => {
             "there are no routes yet; give a service one with x-ports: [\"8000/https\"], and deploy it\n".to_owned()
         }

@@ -77,9 +77,9 @@ pub async fn status(context: &CommandContext) -> Result<IngressStatus, CliError>
     context.call(async |client| client.ingress_status().await).await
 }
 
-/// The same for any cluster. One without jobs, or of an older version, has no ingress.
+/// The same for any cluster. One without jobs or Kubernetes, or of an older version, has no ingress.
 async fn status_of_any(context: &CommandContext) -> Result<IngressStatus, CliError> {
-    if !WorkRunners::of(context).await?.has_jobs() {
+    if !WorkRunners::of(context).await?.has_volumes_and_routes() {
         return Ok(IngressStatus::default());
     }
     match status(context).await {

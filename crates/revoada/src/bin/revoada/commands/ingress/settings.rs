@@ -144,7 +144,9 @@ fn show(context: &CommandContext, lines: &[String], yes: bool) {
 }
 
 pub async fn enable(context: &CommandContext, arguments: EnableArguments) -> CommandOutcome {
-    if !WorkRunners::of(context).await?.has_jobs() {
+    // A Kubernetes cluster refuses the settings itself until its upgrade is finished.
+    let runners = WorkRunners::of(context).await?;
+    if !runners.has_jobs() && !runners.runs_kubernetes() {
         if arguments.dry_run {
             crate::commands::job::api::require(context).await?;
         }
@@ -221,7 +223,7 @@ pub async fn disable(context: &CommandContext, arguments: &DisableArguments) -> 
         if status
             .routes
             .iter()
-            .any(|route| matches!(&*route.protocol, "tcp" | "udp"))
+            .any(|route| matches!(&*route.protocol, "tcp" | "udp") && !route.job.is_empty())
         {
             lines.push("Deploy their projects again to open `ports` on the nodes that run them.".to_owned());
         }

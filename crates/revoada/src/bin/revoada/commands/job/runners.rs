@@ -99,6 +99,11 @@ impl WorkRunners {
         self.pods
     }
 
+    /// Returns true if the nodes run Kubernetes.
+    pub const fn runs_kubernetes(self) -> bool {
+        matches!(self.face, FaceKind::Kubernetes)
+    }
+
     /// Returns true if the cluster runs Kubernetes, or stores its resources in one.
     pub const fn has_kubernetes(self) -> bool {
         matches!(self.face, FaceKind::Kubernetes) || self.is_kubernetes_bridge

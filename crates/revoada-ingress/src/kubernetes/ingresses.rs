@@ -1,0 +1,146 @@
+//! The Ingresses that the cluster serves, with everything that their routes need.
+//!
+//! The leader commits these values, so its successor makes the same table without any API server.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use revoada_routes::{
+    BackendPort, OwnerKind, RouteAction, RouteBackend, RouteClaimant, RouteClaims, RouteOwner, RoutePlan, RouteRules,
+    RouteSet, RouteSource, plan_routes, routes_of,
+};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::backends::{BackendFinder, ServiceBackend};
+use super::classes::{CLASS_ANNOTATION, IngressClasses};
+use super::objects::{KubernetesObjects, ObjectKind, name_of, namespace_of};
+use crate::endpoints::ServiceEndpoints;
+use crate::limits::INGRESS_PODS_MAX;
+
+/// An Ingress of our class.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ServedIngress {
+    pub owner: RouteOwner,
+    /// Its annotations and its spec, without its class.
+    document: Value,
+    claims: RouteClaims,
+    /// Its backends, by [`backend_key`].
+    backends: BTreeMap<String, ServiceBackend>,
+    /// The routes of the document.
+    #[serde(skip)]
+    routes: Arc<RouteSet>,
+}
+
+impl ServedIngress {
+    /// Reads its JSON.
+    pub fn parse(stored: &[u8]) -> Result<Self, serde_json::Error> {
+        let mut ingress: Self = serde_json::from_slice(stored)?;
+        ingress.routes = Arc::new(routes_of(RouteSource::Ingress(&ingress.document)));
+        Ok(ingress)
+    }
+}
+
+fn backend_key(backend: &RouteBackend) -> String {
+    match &backend.port {
+        BackendPort::Number(number) => format!("{}:{number}", backend.service),
+        BackendPort::Name(name) => format!("{}:{name}", backend.service),
+        BackendPort::Only => backend.service.clone(),
+    }
+}
+
+fn owner_of(ingress: &Value) -> RouteOwner {
+    RouteOwner {
+        namespace: namespace_of(ingress).to_owned(),
+        kind: OwnerKind::Ingress,
+        name: name_of(ingress).to_owned(),
+    }
+}
+
+/// Returns the parts of an Ingress that its routes follow from. An administrator's class may have any name, which the
+/// translation would not know.
+fn document_of(ingress: &Value) -> Value {
+    let without = |part: &Value, key: &str| {
+        let mut fields = part.as_object().cloned().unwrap_or_default();
+        fields.remove(key);
+        fields
+    };
+    json!({
+        "metadata": {"annotations": without(&ingress["metadata"]["annotations"], CLASS_ANNOTATION)},
+        "spec": without(&ingress["spec"], "ingressClassName"),
+    })
+}
+
+/// All Ingresses of our class. A cluster of jobs has none.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct KubernetesRoutes(pub BTreeMap<RouteOwner, Arc<ServedIngress>>);
+
+impl KubernetesRoutes {
+    /// Returns them after a change of the objects. No route leads to one of the `reserved_ports` of a machine.
+    ///
+    /// A new host or path ranks after all that are known, whatever the age of its Ingress.
+    pub fn following(&self, objects: &KubernetesObjects, reserved_ports: &BTreeSet<u16>) -> Self {
+        let (classes, finder) = (IngressClasses::of(objects), BackendFinder::new(objects, reserved_ports));
+        let ranks = self.0.values().flat_map(|known| known.claims.since.values());
+        let first_rank = ranks.max().map_or(0, |last| last + 1);
+        let mut own = objects.oldest_first(ObjectKind::Ingress);
+        own.retain(|ingress| classes.has(ingress));
+        let served = own.into_iter().zip(first_rank..).map(|(ingress, rank)| {
+            let (owner, document) = (owner_of(ingress), document_of(ingress));
+            let known = self.0.get(&owner);
+            let mut claims = known.map(|known| known.claims.clone()).unwrap_or_default();
+            let routes = match known.filter(|known| known.document == document) {
+                Some(known) => known.routes.clone(),
+                None => Arc::new(routes_of(RouteSource::Ingress(&document))),
+            };
+            claims.follow(&routes, rank);
+            let targets = routes.http.iter().filter_map(|route| match &route.action {
+                RouteAction::Forward(target) => Some((backend_key(target), target)),
+                _ => None,
+            });
+            let targets: BTreeMap<_, _> = targets.collect();
+            let pods_max = INGRESS_PODS_MAX / targets.len().max(1);
+            let backends = targets
+                .into_iter()
+                .map(|(key, to)| (key, finder.find(&owner.namespace, &to.service, &to.port, pods_max)));
+            let next = ServedIngress {
+                backends: backends.collect(),
+                owner: owner.clone(),
+                document,
+                claims,
+                routes,
+            };
+            let same = known.filter(|known| ***known == next).cloned();
+            (owner, same.unwrap_or_else(|| Arc::new(next)))
+        });
+        Self(served.collect())
+    }
+
+    /// Decides between their routes; none if there is no such Ingress.
+    pub fn plan(&self) -> Option<RoutePlan> {
+        let claimants = self.0.values().map(|ingress| RouteClaimant {
+            owner: &ingress.owner,
+            routes: &ingress.routes,
+            claims: &ingress.claims,
+        });
+        // An Ingress has only complete names, and no ports.
+        (!self.0.is_empty()).then(|| plan_routes(&claimants.collect::<Vec<_>>(), &RouteRules::default()))
+    }
+
+    /// Returns the parts of them that lead to no route.
+    pub fn notes(&self) -> impl Iterator<Item = (&RouteOwner, &String)> {
+        let all = self.0.iter();
+        all.flat_map(|(owner, ingress)| ingress.routes.notes.iter().map(move |note| (owner, note)))
+    }
+
+    /// Returns the replicas of a route; none unless one of these Ingresses has it. `down` has the names of dead nodes.
+    pub fn endpoints(
+        &self,
+        owner: &RouteOwner,
+        target: &RouteBackend,
+        down: &BTreeSet<&str>,
+    ) -> Option<ServiceEndpoints> {
+        let backend = self.0.get(owner)?.backends.get(&backend_key(target))?;
+        Some(backend.endpoints(&target.service, down))
+    }
+}
