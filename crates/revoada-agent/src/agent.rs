@@ -30,6 +30,7 @@ use crate::containers::ContainerDrivers;
 use crate::driver::RunningTask;
 use crate::hooks::mirrors::machine::MirrorCapacity;
 use crate::hooks::network::{self, NetworkHook};
+use crate::hooks::pod_mounts::PodMounts;
 use crate::hooks::volumes::{NodeVolumes, VolumeHook};
 use crate::hooks::{AllocationHook, HookList, mirrors};
 use crate::settings::{AgentRole, AgentSettings};
@@ -109,13 +110,18 @@ impl NodeAgent {
             if let Some(capacity) = MirrorCapacity::measure(&own) {
                 capacity.describe(&mut machine);
             }
-            io::Result::Ok((stored, machine, network_view::load(&own.folder)))
+            io::Result::Ok((
+                stored,
+                machine,
+                network_view::load(&own.folder),
+                PodMounts::open(&own.folder)?,
+            ))
         });
-        let (stored, machine, view) = found.await?;
+        let (stored, machine, view, pods) = found.await?;
         let network = watch::Sender::new(Arc::new(view));
         let assignment = watch::Sender::default();
         let containers = ContainerDrivers::new(Arc::clone(&settings));
-        let volumes = NodeVolumes::new(&settings, &containers, assignment.subscribe());
+        let volumes = NodeVolumes::new(&settings, &containers, pods, assignment.subscribe());
         let network_hook = NetworkHook::new(&containers, assignment.subscribe(), network.subscribe());
         let gateway = Arc::new(network_hook.gateway());
         let own_hooks: [Arc<dyn AllocationHook>; _] =

@@ -6,6 +6,7 @@
 //!
 //! Volumes with a common writer, such as the tables and the log of a database, share one pause.
 
+pub(crate) mod freeze;
 pub(crate) mod messages;
 pub(crate) mod mount;
 mod passes;
@@ -23,6 +24,7 @@ use self::store::{VolumeAccess, VolumeStore};
 use crate::allocation::AgentShared;
 use crate::containers::engine::EngineCallError;
 use crate::driver::TaskSetupError;
+use crate::settings::AgentRole;
 use crate::volume_program::{FINISH_RESTORE, VolumesInaccessible};
 
 /// The reason why a volume was not backed up or restored.
@@ -40,21 +42,38 @@ pub(crate) enum VolumeBackupError {
     Io(#[from] std::io::Error),
     #[error("the dump command of {task} failed: {reason}")]
     Dump { task: String, reason: String },
-    #[error("cannot pause its containers: {0}; {ADVICE}")]
+    #[error("cannot pause its containers: {0}")]
     NotPaused(String),
-    #[error(
-        "the second pass reached the pause's bound of {0}, and the containers have resumed; raise the bound with `revoada backup setup --max-pause`, or {ADVICE}"
-    )]
+    #[error("the second pass reached the pause's bound of {0}, and the containers have resumed")]
     PauseTooLong(humantime::Duration),
-    #[error(
-        "its files changed during the pause, so a program outside its services writes to it; stop that program, or {ADVICE}"
-    )]
+    #[error("its files changed during the pause, so a program outside its services writes to it")]
     ChangedInPause,
 }
 
 /// The ways to do without a pause.
 const ADVICE: &str = "give the service a dump command with `x-revoada: { backup: { dump: COMMAND } }`, or let it run with \
                       `x-revoada: { backup: live }`";
+
+/// The same for a Pod of Kubernetes.
+const POD_ADVICE: &str = "let the Pod run during backups with the annotation `revoada.dev/backup: live`";
+
+impl VolumeBackupError {
+    /// Returns the message, with the remedies for a pause that has failed.
+    fn with_advice(&self, role: AgentRole) -> String {
+        let (advice, probes) = match role {
+            AgentRole::Tasks => (ADVICE, ""),
+            AgentRole::Volumes => (POD_ADVICE, " and with the failureThreshold of the Pod's probes"),
+        };
+        match self {
+            Self::NotPaused(_) => format!("{self}; {advice}"),
+            Self::PauseTooLong(_) => {
+                format!("{self}; raise the bound with `revoada backup setup --max-pause`{probes}, or {advice}")
+            }
+            Self::ChangedInPause => format!("{self}; stop that program, or {advice}"),
+            _ => self.to_string(),
+        }
+    }
+}
 
 /// Backs up the volumes of an order, and sends a result for each.
 pub(crate) async fn back_up(agent: &AgentShared, order: NodeBackupOrder, events: &UnboundedSender<NodeBackupEvent>) {

@@ -46,6 +46,7 @@ pub fn helper_main(arguments: &[OsString]) -> ExitCode {
         (Some("pause"), [folder, limit_ms, containers @ ..]) => {
             backup::pause::main(folder.as_ref(), limit_ms, containers)
         }
+        (Some("freeze"), [folder, limit_ms, uids @ ..]) => backup::freeze::main(folder.as_ref(), limit_ms, uids),
         (Some("probe"), [folder]) => confinement::probe_main(folder.as_ref()).map_err(io::Error::other),
         _ => {
             eprintln!("only nodes run `revoada task`; to run a job, use `revoada apply -f FILE`");
@@ -82,6 +83,13 @@ pub fn kill_tasks(folder: &Path, gently: bool) -> io::Result<usize> {
         .and(switch)
         .and(mirrors::folders::stop_all(folder, gently))
         .and(count)
+}
+
+/// Makes all I/O fail on the mirrored volumes that the agent with this folder has mounted. It waits for no engine.
+pub fn abort_mirrors(folder: &Path) {
+    for id in mirrors::folders::copy_ids(folder) {
+        revoada_mirror_engine::abort(&mirrors::folders::of_copy(folder, id));
+    }
 }
 
 /// Stops the tasks of the agent with this folder gently, and unmounts its mirrored volumes, if it has any mounted. Its other

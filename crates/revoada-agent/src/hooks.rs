@@ -6,6 +6,8 @@
 
 pub(crate) mod mirrors;
 pub(crate) mod network;
+pub(crate) mod plain_folders;
+pub(crate) mod pod_mounts;
 pub(crate) mod volumes;
 
 use std::path::Path;

@@ -37,6 +37,7 @@ mod own_address;
 mod preflight;
 mod process_table;
 mod processes;
+mod publishing;
 mod routes;
 mod settings;
 mod signals;
@@ -62,11 +63,14 @@ pub use backup::messages::{
     CopyMethod, NodeBackupEvent, NodeBackupOrder, OrderedVolume, SavedVolume, VolumeRestoreOrder,
 };
 pub use duplex::body_of;
-pub use helpers::{delete_volumes, helper_main, kill_tasks, stop_writers};
+pub use helpers::{abort_mirrors, delete_volumes, helper_main, kill_tasks, stop_writers};
 pub use hooks::mirrors::copy::MIRROR_ENGINE_PORTS;
 pub use hooks::mirrors::folders::mirror_copies_folder;
 pub use hooks::network::gateway::{INGRESS_LENDER_SOCKET, INGRESS_RELAY_SOCKET};
+pub use hooks::plain_folders::local_volumes_folder;
+pub use hooks::pod_mounts::PodVolumeUse;
 pub use hooks::{AllocationHook, HookError, HookedAllocation};
 pub use preflight::refusals_of_nodes;
+pub use publishing::PublishError;
 pub use settings::{AgentRole, AgentSettings, LoopbackRegistry, MirrorKey, NodeAddress, PeerDialer};
 pub use tunnel::tunnel;

@@ -11,7 +11,7 @@ use std::path::Path;
 
 use revoada_volumes::{ArchiveFailure, FileChanges};
 
-use crate::containers::engine::EngineClient;
+use crate::containers::engine::{EngineClient, inherited_environment};
 use crate::driver::CommandLine;
 
 /// Writes the frames of the volume's archive.
@@ -37,8 +37,16 @@ pub(crate) const SYNC: &str = "sync";
 #[error("only root can access Docker's volumes, and this node runs as another user; run it as root, or use podman")]
 pub(crate) struct VolumesInaccessible;
 
-/// Returns the command that starts this program with root's access to the engine's volumes.
-pub(crate) fn launcher(program: &Path, engine: &EngineClient) -> Result<CommandLine, VolumesInaccessible> {
+/// Returns the command that starts this program with root's access to the engine's volumes, or to plain folders.
+pub(crate) fn launcher(program: &Path, engine: Option<&EngineClient>) -> Result<CommandLine, VolumesInaccessible> {
+    let Some(engine) = engine else {
+        return Ok(CommandLine {
+            program: program.to_owned(),
+            env: inherited_environment(),
+            folder: Some("/".into()),
+            ..CommandLine::default()
+        });
+    };
     if rustix::process::geteuid().is_root() {
         Ok(CommandLine {
             program: program.to_owned(),

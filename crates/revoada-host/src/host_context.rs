@@ -29,6 +29,9 @@ pub(crate) struct HostContext<'a> {
     /// The etcd API, if the node serves it.
     pub etcd: Option<EtcdRequestHandler>,
     pub gateway: KubernetesGateway,
+    /// The volumes for PersistentVolumes, once the jobs have started.
+    #[cfg(feature = "kubernetes")]
+    pub volumes: Option<Arc<dyn revoada_kubernetes::volume_store::VolumeStore>>,
     /// The tags of the cluster's registry, once the content has started.
     #[cfg(feature = "jobs")]
     pub tags: Option<Arc<dyn revoada_jobs::PushedTags>>,

@@ -131,6 +131,10 @@ impl NodeJobs {
         *jobs.listeners.get_mut() = listeners;
         if role == AgentRole::Volumes {
             jobs.may_begin = is_upgraded(node);
+            #[cfg(feature = "kubernetes")]
+            {
+                host.volumes = Some(Arc::new(crate::pod_volumes::PodVolumes(jobs.service.clone())));
+            }
             return Ok(Some(jobs));
         }
         // The Pods that users apply run as jobs.

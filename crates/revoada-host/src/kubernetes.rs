@@ -110,7 +110,7 @@ pub(crate) fn start(
             serve_webhook: listen::serve_webhook,
             access: node.access.clone(),
             audit: node.audit.clone(),
-            volumes: None,
+            volumes: host.volumes.clone(),
         };
         let started = Kubernetes::start(settings, context);
         host.gateway.0.get_or_init(|| started.user_proxy.clone());

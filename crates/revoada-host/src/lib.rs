@@ -37,6 +37,8 @@ mod options;
 mod page;
 #[cfg(test)]
 mod pinned_file;
+#[cfg(all(feature = "jobs", feature = "kubernetes"))]
+mod pod_volumes;
 mod process_metrics;
 #[cfg(feature = "content")]
 pub mod rollout;

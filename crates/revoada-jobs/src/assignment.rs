@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use revoada_scheduler::{
-    Allocation, CopyOrder, JobVariable, JobVersion, NamespaceService, NamespacedName, NetworkChange, NodeAssignment,
-    PeerAllocation, VolumeRecord, WorkId,
+    Allocation, BoundVolume, CopyOrder, JobVariable, JobVersion, NamespaceService, NamespacedName, NetworkChange,
+    NodeAssignment, PeerAllocation, VolumeRecord, WorkId,
 };
 use serde::{Deserialize, Serialize};
 
@@ -34,6 +34,8 @@ struct AssignmentChange {
     volumes: Option<Vec<Arc<VolumeRecord>>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     mirrors: Option<Vec<Arc<CopyOrder>>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    bound: Option<Vec<Arc<BoundVolume>>>,
 }
 
 /// An item with a change of the network instead, which nodes receive from feature level 7.
@@ -69,6 +71,7 @@ pub struct StreamedAssignment {
     peers: Vec<PeerAllocation>,
     volumes: Vec<Arc<VolumeRecord>>,
     mirrors: Vec<Arc<CopyOrder>>,
+    bound: Vec<Arc<BoundVolume>>,
 }
 
 fn by_id(allocation: Arc<Allocation>) -> (WorkId, Arc<Allocation>) {
@@ -114,6 +117,7 @@ impl StreamedAssignment {
             peers: replace_list(&mut self.peers, next.peers),
             volumes: replace_list(&mut self.volumes, next.volumes),
             mirrors: replace_list(&mut self.mirrors, next.mirrors),
+            bound: replace_list(&mut self.bound, next.bound),
         };
         if std::mem::replace(&mut self.has_begun, true) && change == AssignmentChange::default() {
             return None;
@@ -151,6 +155,7 @@ impl StreamedAssignment {
             peers: self.peers.clone(),
             volumes: self.volumes.clone(),
             mirrors: self.mirrors.clone(),
+            bound: self.bound.clone(),
         }))
     }
 
@@ -168,6 +173,7 @@ impl StreamedAssignment {
         self.peers = change.peers.unwrap_or_else(|| std::mem::take(&mut self.peers));
         self.volumes = change.volumes.unwrap_or_else(|| std::mem::take(&mut self.volumes));
         self.mirrors = change.mirrors.unwrap_or_else(|| std::mem::take(&mut self.mirrors));
+        self.bound = change.bound.unwrap_or_else(|| std::mem::take(&mut self.bound));
     }
 }
 

@@ -32,7 +32,7 @@ pub use leader::{JobsLeader, LeaderSettings, StaleReads, announce_restored_volum
 pub use message::nomad_refusal;
 pub use revoada_agent::{
     AgentRole, AgentSettings, AllocationHook, CopyMethod, LoopbackRegistry, MirrorKey, NodeAddress, NodeBackupEvent,
-    NodeBackupOrder, OrderedVolume, SavedVolume, VolumeRestoreOrder,
+    NodeBackupOrder, OrderedVolume, PodVolumeUse, PublishError, SavedVolume, VolumeRestoreOrder,
 };
 pub use revoada_nomad::{JobsMember, WorkFailure};
 pub use revoada_scheduler::{HostVolume, WorkId};

@@ -26,6 +26,9 @@ pub struct NodeAssignment {
     /// Its copies of mirrored volumes.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub mirrors: Vec<Arc<crate::CopyOrder>>,
+    /// The volumes of PersistentVolumes that it holds, waits for, or has to create.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub bound: Vec<Arc<crate::BoundVolume>>,
 }
 
 /// The beginning of the task event that names the files of a job which were not written into a volume.

@@ -11,6 +11,7 @@
 
 mod agent;
 mod backup;
+mod bound_volume;
 mod command;
 mod id;
 mod ingress;
@@ -32,6 +33,7 @@ mod volume;
 
 pub use agent::*;
 pub use backup::*;
+pub use bound_volume::*;
 pub use command::*;
 pub use id::*;
 pub use ingress::*;

@@ -23,6 +23,7 @@ use super::{
 #[allow(missing_docs, reason = "the names are those of the records")]
 pub enum WorkTable {
     Allocations = b'a',
+    Bindings = b'b',
     Claims = b'c',
     Deployments = b'd',
     Evaluations = b'e',
@@ -149,6 +150,7 @@ pub struct WorkState {
     volumes: RecordTable<VolumeRecord>,
     transfers: RecordTable<VolumeTransfer>,
     mirrors: RecordTable<crate::MirroredVolume>,
+    bindings: RecordTable<crate::BoundVolume>,
     volumes_by_node: OrdMap<WorkId, OrdSet<VolumeKey>>,
     allocations_by_job: IdsBy<NamespacedName>,
     allocations_by_node: IdsBy<WorkId>,
@@ -238,6 +240,7 @@ records! {
     VolumeRecord: Volumes volumes, VolumeKey = |volume| volume.key.clone(), volumes_by_node by key.node;
     VolumeTransfer: Transfers transfers, WorkId = |transfer| transfer.id;
     crate::MirroredVolume: Mirrors mirrors, crate::VolumeId = |mirror| mirror.record.id;
+    crate::BoundVolume: Bindings bindings, NamespacedName = |bound| bound.volume.clone();
     JobVariable: Variables variables, NamespacedName = |variable| variable.key.clone();
     JobNamespace: Namespaces namespaces, String = |namespace| namespace.name.clone();
 }

@@ -50,7 +50,7 @@ pub struct VolumeRecord {
     pub indexes: RecordIndexes,
     /// The node's name.
     pub node_name: String,
-    /// `docker` or `podman`; empty until a node has reported the volume.
+    /// `docker`, `podman` or `folder`; empty until a node has reported the volume.
     pub engine: String,
     /// The engine's name for it.
     pub engine_name: String,
@@ -187,7 +187,7 @@ pub(crate) fn readable_part(name: &str) -> String {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct VolumeReport {
-    /// `docker` or `podman`.
+    /// `docker`, `podman` or `folder`.
     pub engine: String,
     /// The engine's names that begin with [`ENGINE_VOLUME_PREFIX`], also those of other nodes and of former identities.
     pub present: BTreeSet<String>,
@@ -195,6 +195,9 @@ pub struct VolumeReport {
     pub is_cut: bool,
     /// The volumes that its allocations have mounted.
     pub mounted: BTreeSet<MountedVolume>,
+    /// The volumes that Kubernetes' Pods have mounted there, or wait for.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub wishes: Vec<crate::VolumeWish>,
 }
 
 /// A volume that an allocation mounts.
@@ -278,6 +281,8 @@ pub enum VolumeCommand {
     Restored(Vec<crate::RestoredVolume>),
     /// Changes a mirrored volume.
     Mirror(crate::MirrorCommand),
+    /// Changes the volume of a PersistentVolume.
+    Binding(crate::BindingCommand),
 }
 
 /// An administrator's choice of the data of a volume.
@@ -316,7 +321,7 @@ pub struct VolumeSummary {
     pub node_id: WorkId,
     /// The liveness of its node; none if that was removed.
     pub node_status: Option<crate::WorkNodeStatus>,
-    /// `docker` or `podman`; empty until a node has reported the volume.
+    /// `docker`, `podman` or `folder`; empty until a node has reported the volume.
     pub engine: String,
     /// The engine's name for it.
     pub engine_name: String,
@@ -341,6 +346,12 @@ pub struct VolumeSummary {
     /// Its copies, if it is mirrored. Its node is then that of the writer.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mirror: Option<crate::MirrorSummary>,
+    /// The name of the PersistentVolume that uses it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub persistent_volume: Option<String>,
+    /// A Pod of Kubernetes may have it mounted.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_published: bool,
 }
 
 /// The most important fact about a volume.
@@ -398,7 +409,7 @@ impl VolumeSummary {
             (_, Some(crate::WorkNodeStatus::Down)) => VolumeCondition::NodeDown,
             _ if self.missing => VolumeCondition::Missing,
             (VolumeStatus::Released, _) => VolumeCondition::Released,
-            _ if self.allocations.is_empty() => VolumeCondition::Idle,
+            _ if self.allocations.is_empty() && !self.is_published => VolumeCondition::Idle,
             _ => VolumeCondition::InUse,
         }
     }

@@ -171,6 +171,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "revoada-host",
         &[
+            "revoada-scheduler",
             "revoada-ingress",
             "revoada-network",
             "revoada-floating",

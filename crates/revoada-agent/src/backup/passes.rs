@@ -113,7 +113,7 @@ impl<'a> NodeBackup<'a> {
                 },
                 Err(error) => NodeBackupEvent::Failed {
                     volume,
-                    reason: error.to_string(),
+                    reason: error.with_advice(self.store.agent.settings.role),
                 },
             });
         }
@@ -178,7 +178,9 @@ impl<'a> NodeBackup<'a> {
             task, method: asked, ..
         } in &writers
         {
-            let BackupMethod::Dump(command) = asked else { continue };
+            let (BackupMethod::Dump(command), Some(task)) = (asked, task) else {
+                continue;
+            };
             let (allocation, script) = (&task.task.of.allocation, ["sh", "-c", command].map(str::to_owned));
             method = CopyMethod::Dump;
             if self.dumps.contains(&(allocation.id, command.clone())) {
@@ -286,8 +288,8 @@ impl<'a> NodeBackup<'a> {
             writers.extend(self.store.writers(&self.order.volumes[volume.position]).await);
         }
         // A paused process may not be killable, and exclusive work has to be dead when its lease has run out.
-        let leases = writers.iter().filter_map(|writer| writer.lease_left);
-        let limit = leases.fold(Duration::from_millis(self.order.pause_max_ms), Duration::min);
+        let bounds = writers.iter().filter_map(|writer| writer.pause_max);
+        let limit = bounds.fold(Duration::from_millis(self.order.pause_max_ms), Duration::min);
         let containers = Vec::from_iter(BTreeSet::from_iter(
             writers.iter().map(|writer| writer.container.as_str()),
         ));

@@ -16,13 +16,13 @@ use tokio::process::{ChildStdin, ChildStdout, Command};
 use tokio::task::JoinHandle;
 
 use super::VolumeBackupError;
+use super::freeze::{PAUSED, thaw_recorded};
 use super::store::FOLDER;
 use crate::allocation::AgentShared;
 use crate::containers::engine::{EngineCallError, EngineClient};
 use crate::containers::run_apart;
+use crate::settings::AgentRole;
 
-/// The line with which the process reports that all containers are paused. Any other is the reason why they are not.
-const PAUSED: &str = "paused";
 /// The most attempts to pause containers.
 const PAUSE_ATTEMPTS_MAX: usize = 10;
 /// The most attempts to resume containers.
@@ -45,7 +45,11 @@ impl ContainerPause {
     pub fn begin(agent: &AgentShared, containers: &[&str], limit: Duration) -> io::Result<Self> {
         let gate = agent.pauses.close();
         let mut command = Command::new(&agent.settings.program);
-        command.args(["task", "pause"]).arg(&agent.settings.folder);
+        let helper = match agent.settings.role {
+            AgentRole::Tasks => "pause",
+            AgentRole::Volumes => "freeze",
+        };
+        command.args(["task", helper]).arg(&agent.settings.folder);
         command.arg(milliseconds(limit).to_string()).args(containers);
         command
             .process_group(0)
@@ -86,6 +90,13 @@ impl ContainerPause {
 
 /// Resumes the containers of a pause whose process has died or failed.
 pub(crate) async fn end_abandoned(agent: &AgentShared) {
+    if agent.settings.role == AgentRole::Volumes {
+        let folder = agent.settings.folder.clone();
+        if let Err(error) = revoada_net::task::blocking(move || thaw_recorded(&folder)).await {
+            tracing::warn!(%error, "cannot resume the Pods that a backup has paused");
+        }
+        return;
+    }
     let record = record_of(&agent.settings.folder);
     let Ok(containers) = tokio::fs::read_to_string(&record).await else {
         return;

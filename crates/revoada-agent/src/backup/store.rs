@@ -39,7 +39,8 @@ pub(super) struct StoredVolume {
 
 pub(super) struct VolumeStore<'a> {
     pub agent: &'a AgentShared,
-    pub engine: Arc<EngineClient>,
+    /// None for plain folders.
+    pub engine: Option<Arc<EngineClient>>,
     pub restic: Restic,
     /// Starts this program with access to the volumes.
     program: CommandLine,
@@ -47,10 +48,10 @@ pub(super) struct VolumeStore<'a> {
 
 impl<'a> VolumeStore<'a> {
     pub async fn open(agent: &'a AgentShared, repository: ResticRepository) -> Result<Self, VolumeBackupError> {
-        let engine = agent.containers.engine().await?;
+        let engine = agent.volumes.engine().await?;
         Ok(Self {
             restic: Restic::find(repository, &agent.settings.folder.join(FOLDER).join("cache"))?,
-            program: volume_program::launcher(&agent.settings.program, &engine)?,
+            program: volume_program::launcher(&agent.settings.program, engine.as_deref())?,
             agent,
             engine,
         })
@@ -62,13 +63,7 @@ impl<'a> VolumeStore<'a> {
         engine_name: &str,
         names: [&str; NAMES],
     ) -> Result<StoredVolume, VolumeBackupError> {
-        let folder = self
-            .agent
-            .volumes
-            .mountpoints(&[engine_name])
-            .await?
-            .remove(engine_name);
-        let folder = folder.ok_or_else(|| io::Error::other("the engine reports no folder for the volume"))?;
+        let folder = self.agent.volumes.folder_of(engine_name).await?;
         let mut place = self.agent.settings.folder.join(FOLDER);
         place.extend(names.map(engine_name_part));
         let root = place.join(ROOT);

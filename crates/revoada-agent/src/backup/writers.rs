@@ -10,22 +10,45 @@ use super::messages::OrderedVolume;
 use super::store::VolumeStore;
 use crate::containers::identity::container_name;
 use crate::driver::RunningTask;
+use crate::hooks::pod_mounts::PodMount;
 
-/// A running container of an allocation that has a volume mounted.
+/// A running container of an allocation, or a Pod of Kubernetes, that has a volume mounted.
 pub(super) struct VolumeWriter {
-    pub task: RunningTask,
-    /// The engine's name for it.
+    /// None for a Pod of Kubernetes.
+    pub task: Option<RunningTask>,
+    /// The engine's name for it, or the uid of the Pod.
     pub container: String,
     pub method: BackupMethod,
     /// The engine lists the volume among its mounts. It does not list one of which only a folder is mounted.
     pub is_listed: bool,
-    /// The time until its lease runs out.
-    pub lease_left: Option<Duration>,
+    /// The longest pause that it survives: until its lease runs out, or its probes fail.
+    pub pause_max: Option<Duration>,
 }
 
 impl VolumeStore<'_> {
+    fn writing_pods(&self, volume: &OrderedVolume) -> Vec<VolumeWriter> {
+        let mounts = self.agent.volumes.pods.state().borrow().mounts.clone();
+        let writing =
+            (mounts.into_values()).filter(|one| one.engine_name == volume.engine_name && !one.of.is_read_only);
+        let writer = |PodMount { of, .. }| VolumeWriter {
+            task: None,
+            container: of.uid,
+            method: match of.is_never_paused {
+                true => BackupMethod::Live,
+                false => BackupMethod::Pause,
+            },
+            is_listed: true,
+            // The Pod also needs a moment to answer again.
+            pause_max: of.tolerated_pause_ms.map(|ms| Duration::from_millis(ms) * 4 / 5),
+        };
+        writing.map(writer).collect()
+    }
+
     /// Returns the running containers of the allocations with a volume, except those that mount it read-only.
     pub async fn writers(&self, volume: &OrderedVolume) -> Vec<VolumeWriter> {
+        let Some(engine) = &self.engine else {
+            return self.writing_pods(volume);
+        };
         let mut allocations = BTreeSet::from_iter(volume.allocations.iter().copied());
         let report = self.agent.volumes.report().borrow().clone();
         let mounted = report.iter().flat_map(|report| &report.mounted);
@@ -45,16 +68,16 @@ impl VolumeStore<'_> {
                 };
                 let container = container_name(&of, &spec.name);
                 let question = ["container", "inspect", "--format={{json .Mounts}}", &container];
-                let mounts = self.engine.ask(&question).await.unwrap_or_default();
+                let mounts = engine.ask(&question).await.unwrap_or_default();
                 let mut mounts: Vec<Value> = serde_json::from_str(&mounts).unwrap_or_default();
                 mounts.retain(|mount| mount["Name"] == volume.engine_name.as_str());
                 if mounts.is_empty() || mounts.iter().any(|mount| mount["RW"] != false) {
                     writers.push(VolumeWriter {
-                        task,
+                        task: Some(task),
                         container,
                         method: BackupMethod::of(&of.version.job, &of.group, spec),
                         is_listed: !mounts.is_empty(),
-                        lease_left: runner.lease_left(),
+                        pause_max: runner.lease_left(),
                     });
                 }
             }

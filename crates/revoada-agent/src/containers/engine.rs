@@ -54,7 +54,7 @@ pub(super) fn is_inherited(name: &str) -> bool {
 }
 
 /// Returns the part of this process's environment that the engine gets.
-pub(super) fn inherited_environment() -> StringMap {
+pub(crate) fn inherited_environment() -> StringMap {
     std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
         .filter(|(name, _)| is_inherited(name))

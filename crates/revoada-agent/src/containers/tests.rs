@@ -98,7 +98,8 @@ impl TestMachine {
         let env = env.unwrap_or_else(|| own.map(|(name, value)| (name.to_owned(), value.to_owned())).into());
         let (assignment, receiver) = watch::channel(Arc::default());
         let drivers = ContainerDrivers::with_environment(Arc::new(settings), env);
-        let volumes = NodeVolumes::new(&drivers.settings, &drivers, receiver.clone());
+        let pods = crate::hooks::pod_mounts::PodMounts::open(&drivers.settings.folder).unwrap();
+        let volumes = NodeVolumes::new(&drivers.settings, &drivers, pods, receiver.clone());
         Self {
             hooks: HookList(vec![
                 Arc::new(NetworkHook::new(&drivers, receiver, watch::channel(Arc::default()).1)),

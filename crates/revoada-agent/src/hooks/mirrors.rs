@@ -31,6 +31,7 @@ use tokio::sync::watch;
 use self::copy::CopyKeeper;
 use crate::containers::{ContainerDrivers, recoverable};
 use crate::driver::{MirroredPlace, TaskProgress, TaskSetupError};
+use crate::hooks::pod_mounts::PodMounts;
 use crate::settings::AgentSettings;
 use crate::task::TaskContext;
 
@@ -59,6 +60,7 @@ struct LocalCopy {
 pub(crate) struct NodeMirrors {
     settings: Arc<AgentSettings>,
     containers: Arc<ContainerDrivers>,
+    pods: Arc<PodMounts>,
     assignment: watch::Receiver<Arc<NodeAssignment>>,
     /// None until the node's disk was read.
     report: watch::Sender<Option<Arc<MirrorReport>>>,
@@ -85,11 +87,13 @@ impl NodeMirrors {
     pub fn new(
         settings: &Arc<AgentSettings>,
         containers: &Arc<ContainerDrivers>,
+        pods: &Arc<PodMounts>,
         assignment: watch::Receiver<Arc<NodeAssignment>>,
     ) -> Self {
         Self {
             settings: Arc::clone(settings),
             containers: Arc::clone(containers),
+            pods: Arc::clone(pods),
             assignment,
             report: watch::Sender::default(),
             local: watch::Sender::default(),

@@ -8,6 +8,7 @@
 //! beginning of their names with its own label, so that a copy of its folder deletes none.
 
 mod existing;
+mod for_pods;
 mod sizes;
 mod store;
 

@@ -14,7 +14,7 @@ use hyper::Method;
 use revoada_core::error::ErrorChain;
 use revoada_net::backoff::Backoff;
 use revoada_net::http_body::read_within;
-use revoada_scheduler::{ENGINE_VOLUME_PREFIX, FilledVolume, StandbyGroup, copy_of_engine_name};
+use revoada_scheduler::{ENGINE_VOLUME_PREFIX, FOLDER_ENGINE, FilledVolume, StandbyGroup, copy_of_engine_name};
 use revoada_volumes::{ArchiveFailure, ArchiveSummary};
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
@@ -47,7 +47,8 @@ fn failed(error: impl std::error::Error + 'static) -> ClientRefusal {
 /// A volume of the engine, which need not exist.
 struct EngineVolume<'a> {
     agent: &'a AgentShared,
-    engine: Arc<EngineClient>,
+    /// None for a plain folder.
+    engine: Option<Arc<EngineClient>>,
     name: &'a str,
 }
 
@@ -58,7 +59,7 @@ pub(super) async fn answer(agent: &AgentShared, request: Request) -> ClientAnswe
     let volume = EngineVolume {
         agent,
         name: name.ok_or_else(|| ClientRefusal::invalid("must provide the engine's name of a volume"))?,
-        engine: agent.containers.engine().await.map_err(failed)?,
+        engine: agent.volumes.engine().await.map_err(failed)?,
     };
     match (&head.method, query.required("purpose", "a purpose")?) {
         (&Method::GET, "export") => volume.send(SEND).await,
@@ -159,23 +160,28 @@ impl VolumeProgram {
 
 impl EngineVolume<'_> {
     async fn folder(&self) -> Result<String, ClientRefusal> {
-        if copy_of_engine_name(self.name).is_some() {
-            let files = self.agent.volumes.mirrors.files_of(self.name).map_err(failed)?;
+        let Some(engine) = self
+            .engine
+            .as_ref()
+            .filter(|_| copy_of_engine_name(self.name).is_none())
+        else {
+            let files = self.agent.volumes.folder_of(self.name).await.map_err(failed)?;
             return Ok(files.to_string_lossy().into_owned());
-        }
+        };
         let question = ["volume", "inspect", "--format={{.Mountpoint}}", self.name];
-        self.engine.ask(&question).await.map_err(failed)
+        engine.ask(&question).await.map_err(failed)
     }
 
     fn launcher(&self) -> Result<CommandLine, ClientRefusal> {
-        let launcher = crate::volume_program::launcher(&self.agent.settings.program, &self.engine);
+        let launcher = crate::volume_program::launcher(&self.agent.settings.program, self.engine.as_deref());
         launcher.map_err(|refusal| ClientRefusal::invalid(refusal.to_string()))
     }
 
     async fn create(&self) -> Result<(), ClientRefusal> {
         self.launcher()?;
         // Without this option, podman changes the owner and the mode of the volume's root at its first mount.
-        let options: &[&str] = if self.engine.is_podman { &["--opt=o=uid=0"] } else { &[] };
+        let is_podman = self.engine.as_ref().is_some_and(|engine| engine.is_podman);
+        let options: &[&str] = if is_podman { &["--opt=o=uid=0"] } else { &[] };
         self.agent.volumes.create(self.name, options).await.map_err(failed)
     }
 
@@ -188,13 +194,15 @@ impl EngineVolume<'_> {
     }
 
     async fn wait_until_unused(&self) -> Result<(), ClientRefusal> {
+        // The leader has waited for the Pods of a plain folder.
+        let Some(engine) = &self.engine else { return Ok(()) };
         let (filter, deadline) = (
             format!("--filter=volume={}", self.name),
             Instant::now() + CONTAINERS_WAIT_MAX,
         );
         let mut pauses = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
         loop {
-            let users = self.engine.ask(&["ps", "--format={{.Names}}", &filter]).await;
+            let users = engine.ask(&["ps", "--format={{.Names}}", &filter]).await;
             match users.map_err(failed)?.lines().next() {
                 None => return Ok(()),
                 Some(user) if Instant::now() > deadline => {
@@ -253,7 +261,11 @@ impl EngineVolume<'_> {
 
     fn filled(&self, summary: &ArchiveSummary) -> ClientAnswer {
         let filled = FilledVolume {
-            engine: self.engine.kind().to_owned(),
+            engine: self
+                .engine
+                .as_ref()
+                .map_or(FOLDER_ENGINE, |engine| engine.kind())
+                .to_owned(),
             files: summary.files,
             bytes: summary.bytes,
             left_out: summary.left_out,

@@ -297,5 +297,7 @@ fn host_context<'a>(
         switch: None,
         #[cfg(feature = "jobs")]
         hooks: Vec::new(),
+        #[cfg(feature = "kubernetes")]
+        volumes: None,
     }
 }

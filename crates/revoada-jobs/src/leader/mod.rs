@@ -6,6 +6,7 @@
 mod agents;
 mod backups;
 mod batch;
+mod fenced_nodes;
 #[cfg(test)]
 mod fixtures;
 mod images;

@@ -11,8 +11,8 @@ use revoada_core::FeatureLevel;
 use revoada_core::resource::{ResourceRef, key};
 use revoada_liveness::MachineAnswer;
 use revoada_scheduler::{
-    JobRecord, JobResource, NamespacedName, NetworkCommand, VolumeCommand, WorkCommand, WorkId, WorkNode,
-    WorkNodeStatus, WorkState,
+    BindingCommand, JobRecord, JobResource, NamespacedName, NetworkCommand, VolumeCommand, WorkCommand, WorkId,
+    WorkNode, WorkNodeStatus, WorkState,
 };
 use tokio::time::Instant;
 
@@ -118,6 +118,14 @@ impl LeaderUpkeep {
         let runs_tasks = self.term.settings.role == AgentRole::Tasks;
         if runs_tasks && state.network_range().is_none() && self.term.is_upgraded() {
             commands.push(WorkCommand::Network(NetworkCommand::Enable));
+        }
+        if !runs_tasks && state.records_volumes() {
+            // Before each batch, because the session of a node that has returned has to count before its wishes.
+            let nodes = super::fenced_nodes::out_of_service(&self.term.settings.keyspace.view_at_hand());
+            if !state.knows_out_of_service(&nodes) {
+                let command = VolumeCommand::Binding(BindingCommand::SetOutOfService(nodes));
+                commands.push(WorkCommand::Volume(command));
+            }
         }
         self.judge(state, &mut commands);
         if self.nodes_checked.elapsed() >= LIVENESS_POLL_INTERVAL {

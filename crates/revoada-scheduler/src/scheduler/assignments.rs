@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::{
-    Allocation, DesiredStatus, JobRecord, JobSpec, JobVariable, JobVersion, META_GROUP_NAMES, NamespaceService,
-    NamespacedName, NodeAssignment, PeerAllocation, RecordIndexes, ServiceInstance, TaskGroup, VolumeRecord, WorkId,
-    WorkNode, WorkState,
+    Allocation, BoundVolume, DesiredStatus, JobRecord, JobSpec, JobVariable, JobVersion, META_GROUP_NAMES,
+    NamespaceService, NamespacedName, NodeAssignment, PeerAllocation, RecordIndexes, ServiceInstance, TaskGroup,
+    VolumeRecord, WorkId, WorkNode, WorkState,
 };
 
 const JOB_VARIABLES: &str = "nomad/jobs";
@@ -130,6 +130,10 @@ impl WorkState {
                 .collect(),
             volumes: self.volumes_on_node(node).cloned().collect(),
             mirrors: self.copy_orders(node),
+            bound: (self.all::<BoundVolume>())
+                .filter(|bound| bound.nodes().any(|one| one == node))
+                .cloned()
+                .collect(),
             allocations,
         }
     }
@@ -179,6 +183,15 @@ impl WorkState {
         nodes.extend(self.reordered_since(older));
         let volumes = self.changes_since::<VolumeRecord>(older).into_iter();
         nodes.extend(volumes.filter_map(|change| Some(change.after.or(change.before)?.key.node)));
+        for change in self.changes_since::<BoundVolume>(older) {
+            nodes.extend(
+                change
+                    .before
+                    .into_iter()
+                    .chain(change.after)
+                    .flat_map(|bound| bound.nodes()),
+            );
+        }
         for change in self.changes_since::<JobVariable>(older) {
             jobs.extend(
                 change

@@ -167,7 +167,14 @@ impl WorkState {
 
     fn has_running_users(&self, transfer: &VolumeTransfer) -> bool {
         let original = self.original_of(transfer);
-        original.is_some_and(|record| !self.allocations_using(record).is_empty())
+        original.is_some_and(|record| {
+            // The Pods of a silent node cannot end, and a restore on another node does not have to wait for them.
+            let holder = self
+                .holder_of(&transfer.volume)
+                .and_then(|node| self.get::<WorkNode>(&node));
+            let is_held = holder.is_some_and(|node| node.status != WorkNodeStatus::Down);
+            is_held || !self.allocations_using(record).is_empty()
+        })
     }
 
     /// Returns the reason to end a transfer whose volume has got a user that the scheduler did not hold back.
@@ -343,11 +350,15 @@ impl WorkState {
     }
 
     fn check_import(&self, volume: &VolumeKey, may_replace: bool) -> Result<(), WorkRefused> {
-        let VolumeKey { namespace, name, .. } = volume;
+        let VolumeKey { namespace, name, node } = volume;
+        // The scheduler does not know Kubernetes' namespaces.
+        let report = self.memory.volume_reports.get(node);
+        let is_of_kubernetes =
+            report.is_some_and(|report| report.engine == crate::FOLDER_ENGINE) && is_plain_volume_name(namespace);
         match self.get::<VolumeRecord>(volume) {
             Some(_) if may_replace => Ok(()),
             Some(_) => Err(WorkRefused::Conflict(format!("the volume {name:?} exists"))),
-            None if self.get::<JobNamespace>(namespace).is_none() => {
+            None if !is_of_kubernetes && self.get::<JobNamespace>(namespace).is_none() => {
                 Err(WorkRefused::NotFound(format!("there is no namespace {namespace:?}")))
             }
             None if !is_plain_volume_name(name) => Err(WorkRefused::Invalid(format!(

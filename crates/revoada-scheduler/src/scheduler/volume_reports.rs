@@ -72,8 +72,12 @@ impl WorkState {
         let Some(node) = self.get::<WorkNode>(&node).cloned() else {
             return;
         };
-        if !matches!(report.engine.as_str(), "docker" | "podman") {
+        if !matches!(report.engine.as_str(), "docker" | "podman" | crate::FOLDER_ENGINE) {
             return;
+        }
+        let wishes = std::mem::take(&mut report.wishes);
+        if node.trusted && report.engine == crate::FOLDER_ENGINE {
+            self.note_wishes(node.id, wishes);
         }
         report.present.retain(|name| is_engine_name(name));
         let records_max = if node.trusted {
@@ -283,7 +287,10 @@ impl WorkState {
         let global = groups
             .iter()
             .find(|group| group.job.kind_of(group.group) == JobType::System && group.uses(&found));
-        let is_current = if let Some(claim) = self.claims_on(&found).first() {
+        let mut namesakes = self.volumes_named(&found.key.namespace, &found.key.name);
+        let is_current = if namesakes.any(|other| self.binding_of(other).is_some()) {
+            false
+        } else if let Some(claim) = self.claims_on(&found).first() {
             found.job.clone_from(&claim.key.job.name);
             true
         } else if let Some(global) = global {

@@ -212,6 +212,12 @@ impl WorkState {
             let VolumeKey { namespace, name, node } = &volume.key;
             let groups = groups.entry(namespace).or_insert_with(|| self.mounts_in(namespace));
             let folder = volume.image.as_ref().map(|owner| owner.folder.clone());
+            let bound = self.binding_of(volume);
+            let mut users = self.users_among(groups, volume);
+            users.extend(bound.map(|bound| VolumeUser {
+                job: crate::CLAIM_USER.to_owned(),
+                group: bound.owner.claim.clone(),
+            }));
             VolumeSummary {
                 name: name.clone(),
                 namespace: namespace.clone(),
@@ -226,13 +232,15 @@ impl WorkState {
                 status: volume.status,
                 missing: volume.missing,
                 size_bytes: None,
-                users: self.users_among(groups, volume),
+                users,
                 allocations: self.allocations_using(volume).iter().map(|one| one.id).collect(),
                 from_image: volume.image.is_some(),
                 image_folder: folder.filter(|folder| !folder.is_empty()),
                 recorded: Timestamp::from_ns(volume.create_ns).rfc3339_seconds(),
                 last_backup: volume.backup_ns.map(|ns| Timestamp::from_ns(ns).rfc3339_seconds()),
                 mirror: self.mirror_of(volume).map(|mirror| self.mirror_summary(mirror)),
+                persistent_volume: bound.map(|bound| bound.owner.name.clone()),
+                is_published: bound.is_some_and(|bound| bound.holder.is_some()),
             }
         };
         volumes.into_iter().map(summary).collect()
@@ -264,6 +272,7 @@ impl WorkState {
             VolumeCommand::BackedUp { volumes, time_ns } => self.note_backup(&volumes, time_ns),
             VolumeCommand::Restored(volumes) => self.relocate_restored(&volumes),
             VolumeCommand::Mirror(command) => return self.run_mirror_command(command),
+            VolumeCommand::Binding(command) => return self.run_binding_command(command),
         }
         self.memory.mark_blocked();
         Ok(())
@@ -283,6 +292,10 @@ impl WorkState {
     }
 
     fn refuse_if_mounted(&self, volume: &VolumeRecord) -> Result<(), WorkRefused> {
+        if self.binding_of(volume).is_some_and(|bound| bound.holder.is_some()) {
+            let reason = format!("a Pod has the volume {:?} mounted: stop it first", volume.key.name);
+            return Err(WorkRefused::Conflict(reason));
+        }
         let Some(allocation) = self.allocations_using(volume).into_iter().next() else {
             return Ok(());
         };
@@ -295,7 +308,7 @@ impl WorkState {
         )))
     }
 
-    fn delete_volume(&mut self, key: &VolumeKey) -> Result<(), WorkRefused> {
+    pub(super) fn delete_volume(&mut self, key: &VolumeKey) -> Result<(), WorkRefused> {
         let volume = self.get::<VolumeRecord>(key).cloned();
         let volume = volume.ok_or_else(|| WorkRefused::NotFound(format!("there is no volume {:?}", key.name)))?;
         if let Some(user) = self.volume_users(&volume).first() {
@@ -304,6 +317,13 @@ impl WorkState {
                 user.job,
                 key.name,
                 as_arguments(&key.namespace, &user.job),
+            )));
+        }
+        if let Some(bound) = self.binding_of(&volume) {
+            return Err(WorkRefused::Conflict(format!(
+                "the PersistentVolume {:?} uses the volume {:?}: delete its claim with kubectl, and then the \
+                 PersistentVolume if it is still there",
+                bound.owner.name, key.name,
             )));
         }
         self.refuse_if_mounted(&volume)?;

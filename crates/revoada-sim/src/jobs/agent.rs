@@ -284,6 +284,7 @@ impl SimAgent {
         }
         let started = state.allocations.values().filter(|one| one.has_started && !one.is_over);
         let volumes = VolumeReport {
+            wishes: Vec::new(),
             engine: "docker".to_owned(),
             present: state.volumes.clone(),
             is_cut: false,

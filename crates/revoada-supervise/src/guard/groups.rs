@@ -44,6 +44,43 @@ impl PodGroups {
         self.trees.iter().map(PathBuf::as_path)
     }
 
+    /// Returns the groups of the Pods with these uids, in one hierarchy that can freeze them.
+    pub fn of_pods(&self, uids: &[&str]) -> io::Result<Self> {
+        let mut groups = Vec::new();
+        for tree in self.trees() {
+            groups.extend(with_descendants(tree)?);
+        }
+        groups.retain(|group| uids.iter().any(|uid| is_of_pod(group, uid)));
+        // A process that cgroup v1 has frozen never counts as frozen for v2.
+        let has_freezer = |file: &&str| groups.iter().any(|group| group.join(file).exists());
+        match FREEZERS.map(|(file, ..)| file).into_iter().find(has_freezer) {
+            Some(file) => groups.retain(|group| group.join(file).exists()),
+            None if groups.is_empty() => {}
+            None => return Err(io::Error::other("the cgroups of this machine have no freezer")),
+        }
+        Ok(Self { trees: groups })
+    }
+
+    /// Asks the kernel to freeze them, and returns true once every process has stopped.
+    pub fn freeze(&self) -> io::Result<bool> {
+        let mut are_frozen = true;
+        for tree in self.trees() {
+            freeze(tree, true);
+            let read = |file| fs::read_to_string(tree.join(file));
+            are_frozen &= match read("freezer.state").or_else(|_| read("cgroup.events")) {
+                Ok(state) => state.lines().any(|line| matches!(line, "FROZEN" | "frozen 1")),
+                Err(error) if is_missing(&error) => true,
+                Err(error) => return Err(error),
+            };
+        }
+        Ok(are_frozen)
+    }
+
+    /// Ends a [`Self::freeze`].
+    pub fn thaw(&self) {
+        self.trees().for_each(|tree| freeze(tree, false));
+    }
+
     /// Returns the number of processes in them that have not exited.
     pub fn count(&self) -> io::Result<usize> {
         Ok(processes(self.trees())?.len())
@@ -86,6 +123,12 @@ fn is_first_of_container(pid: Pid) -> bool {
 fn is_of_pods(group: &Path) -> bool {
     let name = group.file_name().and_then(|name| name.to_str()).unwrap_or_default();
     matches!(name, "kubepods" | "kubepods.slice") || name.ends_with("-kubepods.slice")
+}
+
+/// Returns true for the group of one Pod: `podUID`, or with systemd `kubepods-burstable-podUID.slice` with underscores in the uid.
+fn is_of_pod(group: &Path, uid: &str) -> bool {
+    let name = group.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+    name.strip_prefix("pod") == Some(uid) || name.ends_with(&format!("-pod{}.slice", uid.replace('-', "_")))
 }
 
 /// Kills the processes of these trees one by one. One that cannot be killed does not keep the others alive.

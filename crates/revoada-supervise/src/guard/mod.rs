@@ -16,6 +16,7 @@ mod mounts;
 mod node;
 mod proof;
 mod protection;
+mod stalled_volumes;
 mod termination;
 #[cfg(test)]
 mod tests;
@@ -37,6 +38,8 @@ pub use link::{GuardLink, GuardedNodeFiles, provide_guard};
 use mounts::PodVolumes;
 use node::WatchedNode;
 pub use protection::prefer_this_process;
+pub use stalled_volumes::AbortVolumes;
+use stalled_volumes::VolumeAborter;
 use termination::TerminationRequest;
 pub use watchdog::{RESET_WITHIN, ResetTimer, WatchdogDevice};
 
@@ -57,6 +60,8 @@ pub struct GuardSetup {
     pub watchdog: Option<PathBuf>,
     /// A program that runs until it is killed or its input ends. The guard proves with it that it can kill.
     pub target: Command,
+    /// Cuts the mirrored volumes off when a session ends.
+    pub abort_volumes: AbortVolumes,
 }
 
 /// The reason why a guard cannot start, so that work on this machine cannot be fenced.
@@ -87,6 +92,7 @@ pub fn run(mut setup: GuardSetup) -> Result<(), GuardStartError> {
         folder,
         node: WatchedNode::start(setup.kubelet, setup.note).map_err(failed("start a thread"))?,
         volumes: PodVolumes::start(setup.volumes).map_err(failed("start a thread"))?,
+        aborter: VolumeAborter::start(setup.abort_volumes).map_err(failed("start a thread"))?,
         termination: TerminationRequest::listen().map_err(failed("listen for signals"))?,
         cgroups: setup.cgroups,
         watchdog: None,
@@ -113,6 +119,7 @@ struct GuardProcess {
     folder: GuardFolder,
     node: WatchedNode,
     volumes: PodVolumes,
+    aborter: VolumeAborter,
     termination: TerminationRequest,
     cgroups: PathBuf,
     watchdog: Option<Box<dyn ResetTimer>>,
@@ -137,6 +144,9 @@ impl GuardProcess {
         if order.state == GuardState::Stopping && self.state == GuardState::Open {
             let asked = PodGroups::find(&self.cgroups).and_then(|pods| pods.terminate());
             asked.unwrap_or_else(&mut note);
+        }
+        if order.state.is_over() && !self.state.is_over() {
+            self.aborter.abort();
         }
         self.state = order.state;
         if !order.state.is_over() {

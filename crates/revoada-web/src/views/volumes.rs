@@ -95,7 +95,10 @@ fn row<'a>(visit: &PageVisit, volume: &'a VolumeSummary) -> VolumeRow<'a> {
         .map(|folder| format!("declared by an image for {folder}"));
     let users = volume.users.iter().map(|user| UserLink {
         label: format!("{}/{}", user.job, user.group),
-        href: JobAddress::new(&user.job, &volume.namespace).link("/ui/job", &[]),
+        href: match volume.persistent_volume {
+            Some(_) => "/ui/volumes".to_owned(),
+            None => JobAddress::new(&user.job, &volume.namespace).link("/ui/job", &[]),
+        },
     });
     let mirror = volume.mirror.as_ref();
     let used = volume.size_bytes.map(byte_size);

@@ -6,6 +6,7 @@
 
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
 use revoada_net::task;
 use revoada_scheduler::{CopyId, mirror_engine_name};
@@ -15,6 +16,7 @@ use crate::containers::engine::{CHANGE_TIME, EngineCallError, EngineClient};
 use crate::containers::volume_folders::is_bound;
 use crate::containers::{recoverable, run_apart};
 use crate::driver::TaskSetupError;
+use crate::settings::AgentRole;
 
 /// Deletes the engine's volume, and none of the files. It fails while a running container uses the volume.
 async fn unbind(engine: &EngineClient, id: CopyId) -> Result<(), EngineCallError> {
@@ -88,11 +90,30 @@ impl NodeMirrors {
         Ok(name)
     }
 
+    /// Marks the Pods that have a copy mounted, so that they end. It fails until they have.
+    async fn displace_pods(&self, id: CopyId) -> Result<(), EngineCallError> {
+        const REASON: &str = "its mirrored volume has to be mounted again";
+        let (pods, name) = (Arc::clone(&self.pods), mirror_engine_name(id));
+        let user = task::blocking(move || {
+            let mounts = pods.review(|mount| (mount.engine_name == name).then(|| REASON.to_owned()));
+            mounts.into_values().find(|mount| mount.engine_name == name)
+        });
+        user.await.map_or(Ok(()), |mount| {
+            Err(EngineCallError {
+                message: format!("the Pod {} has to end", mount.of.pod.name),
+                is_timeout: false,
+            })
+        })
+    }
+
     /// Deletes the engine's volume for a copy, which would keep a former mount for the next container.
     ///
     /// # Errors
     /// A container uses it.
     pub(super) async fn unbind(&self, id: CopyId) -> Result<(), EngineCallError> {
+        if self.settings.role == AgentRole::Volumes {
+            return self.displace_pods(id).await;
+        }
         // A resync must not wait for a container engine that is late.
         let Ok(engine) = self.containers.engine().await else {
             return Ok(());

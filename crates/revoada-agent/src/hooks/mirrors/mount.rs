@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::future::pending;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use revoada_core::error::ErrorChain;
@@ -13,6 +13,8 @@ use revoada_scheduler::{CopyOrder, CopyRole};
 
 use super::copy::{CopyKeeper, ObservedEngine, RETRY};
 use super::{fill, folders};
+use crate::hooks::plain_folders;
+use crate::settings::AgentRole;
 
 /// The longest wait for containers to let go of a volume before it is unmounted. Only one-off commands hold it that long.
 const RELEASE_TIME_MAX: Duration = Duration::from_secs(10);
@@ -195,13 +197,21 @@ impl CopyKeeper<'_> {
             self.note_obstacle(Some(
                 "the files of the ordinary volume are being copied into it".to_owned(),
             ));
-            let engine = self.node.containers.engine().await.map_err(io::Error::other)?;
-            let question = ["volume", "inspect", "--format={{.Mountpoint}}", &original];
-            let folder = engine.ask(&question).await.map_err(io::Error::other)?;
-            fill::fill(&self.node.settings.program, Path::new(&folder), files).await?;
+            fill::fill(&self.node.settings.program, &self.folder_of(original).await?, files).await?;
         }
         self.node.change_reported(self.id, |reported| reported.is_filled = true);
         Ok(())
+    }
+
+    /// Returns the folder of an ordinary volume.
+    async fn folder_of(&self, engine_name: String) -> io::Result<PathBuf> {
+        if self.node.settings.role == AgentRole::Volumes {
+            let agent = self.node.settings.folder.clone();
+            return task::blocking(move || plain_folders::find(&agent, &engine_name)).await;
+        }
+        let engine = self.node.containers.engine().await.map_err(io::Error::other)?;
+        let question = ["volume", "inspect", "--format={{.Mountpoint}}", &engine_name];
+        Ok(engine.ask(&question).await.map_err(io::Error::other)?.into())
     }
 
     /// Lets no further task have the volume, and waits a while for those that have it.

@@ -1,10 +1,12 @@
 //! The volumes in the engine's store, and the report about them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use revoada_net::task;
 use revoada_scheduler::limits::VOLUMES_PER_NODE_MAX;
 use revoada_scheduler::{
     ENGINE_VOLUME_PREFIX, MountedVolume, NodeAssignment, NodeFingerprint, VolumeReport, VolumeSizes, VolumeStatus,
@@ -14,11 +16,13 @@ use tokio::sync::watch;
 
 use super::sizes::VolumeMeter;
 use super::{adoption_mark, is_in, record_use};
-use crate::containers::ContainerDrivers;
 use crate::containers::engine::{CHANGE_TIME, EngineCallError, EngineClient};
+use crate::containers::{ContainerDrivers, recoverable};
 use crate::driver::TaskSetupError;
 use crate::hooks::mirrors::NodeMirrors;
-use crate::settings::AgentSettings;
+use crate::hooks::plain_folders;
+use crate::hooks::pod_mounts::PodMounts;
+use crate::settings::{AgentRole, AgentSettings};
 
 /// The interval at which the engine is asked for its volumes, which others may delete.
 const LISTING_INTERVAL: Duration = Duration::from_secs(30);
@@ -27,18 +31,20 @@ const INSPECTED_MAX: usize = 256;
 
 /// The volumes of a node.
 pub(crate) struct NodeVolumes {
-    settings: Arc<AgentSettings>,
+    pub(super) settings: Arc<AgentSettings>,
     pub(super) containers: Arc<ContainerDrivers>,
     pub(super) assignment: watch::Receiver<Arc<NodeAssignment>>,
     /// None until the engine has answered.
     report: watch::Sender<Option<Arc<VolumeReport>>>,
     /// The last listing. Its lock covers each listing and each change, so no older listing replaces a newer one.
-    listed: tokio::sync::Mutex<BTreeSet<String>>,
+    pub(super) listed: tokio::sync::Mutex<BTreeSet<String>>,
     /// The last report that the leader has stored; none unless a leader has answered that keeps records.
     stored: watch::Sender<Option<Arc<VolumeReport>>>,
     meter: Arc<VolumeMeter>,
     /// The copies of mirrored volumes, which are not in the engine's store.
     pub mirrors: NodeMirrors,
+    /// The mounts for Kubernetes' Pods.
+    pub pods: Arc<PodMounts>,
 }
 
 impl NodeVolumes {
@@ -46,12 +52,15 @@ impl NodeVolumes {
     pub fn new(
         settings: &Arc<AgentSettings>,
         containers: &Arc<ContainerDrivers>,
+        pods: PodMounts,
         assignment: watch::Receiver<Arc<NodeAssignment>>,
     ) -> Arc<Self> {
+        let pods = Arc::new(pods);
         Arc::new(Self {
             settings: Arc::clone(settings),
             containers: Arc::clone(containers),
-            mirrors: NodeMirrors::new(settings, containers, assignment.clone()),
+            mirrors: NodeMirrors::new(settings, containers, &pods, assignment.clone()),
+            pods,
             assignment,
             report: watch::Sender::default(),
             stored: watch::Sender::default(),
@@ -65,10 +74,11 @@ impl NodeVolumes {
         self.report.subscribe()
     }
 
-    fn change_report(&self, change: impl FnOnce(&mut VolumeReport)) {
+    pub(super) fn change_report(&self, change: impl FnOnce(&mut VolumeReport)) {
         self.report.send_if_modified(|report| {
             let mut changed = report.as_deref().cloned().unwrap_or_default();
             change(&mut changed);
+            changed.wishes = self.pods.state().borrow().wishes();
             let is_new = !changed.engine.is_empty() && report.as_deref() != Some(&changed);
             if is_new {
                 *report = Some(Arc::new(changed));
@@ -102,11 +112,11 @@ impl NodeVolumes {
         self.change_report(|report| report.mounted.retain(|mounted| mounted.allocation != allocation));
     }
 
-    fn publish(&self, engine: &EngineClient, listed: &BTreeSet<String>) {
+    pub(super) fn publish(&self, engine: &str, listed: &BTreeSet<String>) {
         let prefix = engine_volume_prefix(self.settings.node);
         let (own, others): (Vec<_>, Vec<_>) = listed.iter().partition(|name| name.starts_with(&prefix));
         self.change_report(|report| {
-            engine.kind().clone_into(&mut report.engine);
+            engine.clone_into(&mut report.engine);
             report.present = own
                 .into_iter()
                 .chain(others)
@@ -126,13 +136,41 @@ impl NodeVolumes {
             .filter(|name| name.starts_with(ENGINE_VOLUME_PREFIX) && copy_of_engine_name(name).is_none())
             .map(str::to_owned)
             .collect();
-        self.publish(engine, &listed);
+        self.publish(engine.kind(), &listed);
         Ok(listed.clone())
+    }
+
+    /// Returns the engine that has the volumes; none if they are plain folders.
+    pub async fn engine(&self) -> Result<Option<Arc<EngineClient>>, TaskSetupError> {
+        match self.settings.role {
+            AgentRole::Tasks => self.containers.engine().await.map(Some),
+            AgentRole::Volumes => Ok(None),
+        }
+    }
+
+    /// Creates or deletes a plain folder, and reports that.
+    async fn change_folder(
+        &self,
+        engine_name: &str,
+        change: fn(&Path, &str) -> io::Result<()>,
+    ) -> Result<(), TaskSetupError> {
+        let (agent, name) = (self.settings.folder.clone(), engine_name.to_owned());
+        let changed = task::blocking(move || change(&agent, &name)).await;
+        let reported = self.report_folders().await;
+        (changed.and(reported)).map_err(|error| recoverable(format!("cannot change the folder of a volume: {error}")))
+    }
+
+    /// Returns the folder with the files of a volume that exists.
+    pub async fn folder_of(&self, engine_name: &str) -> Result<PathBuf, TaskSetupError> {
+        let folder = self.mountpoints(&[engine_name]).await?.remove(engine_name);
+        folder.ok_or_else(|| recoverable("the engine reports no folder for the volume".to_owned()))
     }
 
     /// Creates a volume in the engine, unless the last listing has it.
     pub async fn create(&self, engine_name: &str, flags: &[&str]) -> Result<(), TaskSetupError> {
-        let engine = self.containers.engine().await?;
+        let Some(engine) = self.engine().await? else {
+            return self.change_folder(engine_name, plain_folders::create).await;
+        };
         record_use(&self.settings, &engine).await?;
         let mut listed = self.listed.lock().await;
         if !listed.contains(engine_name) {
@@ -146,14 +184,16 @@ impl NodeVolumes {
                 Err(error) if !error.mentions(&["already exists"]) => return Err(error.during("create a volume")),
                 _ => listed.insert(engine_name.to_owned()),
             };
-            self.publish(&engine, &listed);
+            self.publish(engine.kind(), &listed);
         }
         Ok(())
     }
 
     /// Deletes a volume from the engine, and succeeds if there is none. It fails while a running container uses the volume.
     pub async fn remove(&self, engine_name: &str) -> Result<(), TaskSetupError> {
-        let engine = self.containers.engine().await?;
+        let Some(engine) = self.engine().await? else {
+            return self.change_folder(engine_name, plain_folders::delete).await;
+        };
         let failed = |error: EngineCallError| error.during("delete a volume");
         // No sweep deletes the containers of a former node that had another folder.
         let filter = format!("--filter=volume={engine_name}");
@@ -184,18 +224,26 @@ impl NodeVolumes {
             // A mark that stays behind is an empty volume.
             drop(engine.ask(&["volume", "rm", &adoption_mark(engine_name)]).await);
         }
-        self.publish(&engine, &listed);
+        self.publish(engine.kind(), &listed);
         Ok(())
     }
 
     /// Returns the folders of volumes on this machine, by the engine's names. It fails if one of them does not exist.
     pub async fn mountpoints(&self, engine_names: &[&str]) -> Result<BTreeMap<String, PathBuf>, TaskSetupError> {
-        let (engine, mut folders) = (self.containers.engine().await?, BTreeMap::new());
+        let (engine, mut folders) = (self.engine().await?, BTreeMap::new());
         let is_mirrored = |name: &&str| copy_of_engine_name(name).is_some();
         let (mirrored, ordinary): (Vec<&str>, Vec<&str>) = engine_names.iter().copied().partition(is_mirrored);
         for name in mirrored {
             folders.insert(name.to_owned(), self.mirrors.files_of(name)?);
         }
+        let Some(engine) = engine else {
+            for name in ordinary {
+                let (agent, own) = (self.settings.folder.clone(), name.to_owned());
+                let found = task::blocking(move || plain_folders::find(&agent, &own)).await;
+                folders.insert(name.to_owned(), found.map_err(|error| recoverable(error.to_string()))?);
+            }
+            return Ok(folders);
+        };
         for some in ordinary.chunks(INSPECTED_MAX) {
             let question = [&["volume", "inspect", "--format={{.Name}} {{.Mountpoint}}"], some].concat();
             let answer = engine
@@ -258,6 +306,9 @@ impl NodeVolumes {
 
     /// Keeps the report current, and deletes the volumes that the leader has marked for that. Runs until it is dropped.
     pub async fn keep(&self, mut machine: watch::Receiver<NodeFingerprint>) {
+        if self.settings.role == AgentRole::Volumes {
+            return self.keep_for_pods().await;
+        }
         let has_engine = |machine: &NodeFingerprint| machine.drivers.get("docker").is_some_and(|driver| driver.healthy);
         let doomed = |assignment: &NodeAssignment| -> Vec<_> {
             let records = assignment

@@ -171,7 +171,12 @@ impl WorkState {
     }
 
     /// Refuses a volume if too few nodes could have its copies. Those in `holders` have one already.
-    fn require_nodes(&self, name: &str, options: MirrorOptions, holders: &[WorkId]) -> Result<(), WorkRefused> {
+    pub(super) fn require_nodes(
+        &self,
+        name: &str,
+        options: MirrorOptions,
+        holders: &[WorkId],
+    ) -> Result<(), WorkRefused> {
         let (mut fitting, mut reasons) = (0, Vec::new());
         for node in self.all::<WorkNode>().filter(|node| !node.purged) {
             match self.copy_obstacle(node, options.size_bytes) {

@@ -120,8 +120,11 @@ impl WorkState {
         }
     }
 
-    /// Returns true if a stored job asks for a volume to be mirrored.
+    /// Returns true if a stored job or a PersistentVolume asks for a volume to be mirrored.
     fn is_asked_for(&self, volume: &NamespacedName) -> bool {
+        if self.get::<crate::BoundVolume>(volume).is_some() {
+            return true;
+        }
         self.mounts_in(&volume.namespace).iter().any(|mounts| {
             let mut indexes = 0..mounts.group.count.clamp(1, crate::limits::MIRRORS_MAX as u32);
             indexes.any(|index| mounts.group.declared_mirror(&volume.name, index).is_some())

@@ -225,6 +225,7 @@ impl WorkState {
         let users = mirror.users.iter().filter_map(|id| self.get::<Allocation>(id));
         let busy: BTreeSet<WorkId> = users
             .map(|one| one.node)
+            .chain(self.holder_of(&mirror.volume))
             .chain(mirror.writer().map(|copy| copy.node))
             .collect();
         let zone = |copy: &PlacedCopy| zone_of(self.member_node(copy.node)?);

@@ -8,16 +8,18 @@
 //! records, so it can run any number of times.
 
 mod admission;
+mod bindings;
 mod commands;
 mod conversion;
 mod copies;
+mod holders;
 mod placement;
 mod recovery;
 mod reports;
 mod views;
 mod writer;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 pub use admission::{ImageInspection, mirror_refusals, uncovered_image_volumes};
@@ -39,6 +41,10 @@ const ROUNDS_MAX: usize = 4;
 pub(crate) struct MirrorMemory {
     /// The last report of each node. The nodes send them again to each new leader.
     reports: OrdMap<WorkId, Arc<MirrorReport>>,
+    /// The volumes that the Pods of each node have or wait for, by its last report.
+    wishes: OrdMap<WorkId, Arc<[crate::VolumeWish]>>,
+    /// The nodes whose guards have ended their Pods.
+    out_of_service: BTreeSet<WorkId>,
     /// The cluster's epoch of recoveries.
     cluster_epoch: u64,
     /// The time at which a volume has to be compared without a command.
@@ -189,6 +195,7 @@ impl WorkState {
     pub(super) fn advance_mirrors(&mut self) {
         self.memory.mirrors.due_ns = None;
         self.record_found_mirrors();
+        self.advance_holders();
         for id in Vec::from_iter(self.all::<MirroredVolume>().map(|mirror| mirror.record.id)) {
             for _ in 0..ROUNDS_MAX {
                 let mirror = self.get::<MirroredVolume>(&id).map(|mirror| (**mirror).clone());
@@ -196,6 +203,9 @@ impl WorkState {
                     break;
                 }
             }
+        }
+        if self.advance_holders() {
+            self.memory.mirrors.due_ns = Some(self.now_ns());
         }
     }
 

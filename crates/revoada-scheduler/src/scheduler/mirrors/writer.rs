@@ -51,8 +51,10 @@ impl WorkState {
         for user in users.iter().filter(|user| !possible.contains(&user.node)) {
             self.displace(user.id);
         }
-        let wanted = match users.first() {
-            Some(user) => mirror.copy_on(user.node).filter(|_| possible.contains(&user.node)),
+        let user_node = users.first().map(|user| user.node);
+        let wanted = match user_node.or_else(|| self.holder_of(&mirror.volume)) {
+            Some(node) => mirror.copy_on(node).filter(|_| possible.contains(&node)),
+            None if self.awaits_next_pod(&mirror.volume) => None,
             None => self.writer_without_users(mirror, &possible),
         };
         let Some(wanted) = wanted.filter(|wanted| mirror.record.writer != Some(*wanted)) else {

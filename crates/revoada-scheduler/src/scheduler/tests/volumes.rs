@@ -146,6 +146,7 @@ impl VolumeBench {
         }
         engine.extend(mounted.iter().map(|one| one.engine_name.clone()));
         let report = VolumeReport {
+            wishes: Vec::new(),
             engine: "podman".to_owned(),
             present: engine.clone(),
             is_cut: false,

@@ -36,6 +36,7 @@ fn a_process_of_this_test() {
         cgroups: cgroups.into(),
         watchdog: None,
         target: Command::new("cat"),
+        abort_volumes: crate::guard::AbortVolumes(Box::new(|| ())),
     };
     panic!("{}", ErrorChain(&run(setup).unwrap_err()));
 }

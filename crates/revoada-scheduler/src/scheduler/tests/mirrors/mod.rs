@@ -1,6 +1,7 @@
 //! A cluster with mirrored volumes, whose nodes follow their orders as engines do.
 
 mod admission;
+mod bindings;
 mod failures;
 mod operators;
 
@@ -243,6 +244,7 @@ impl MirrorBench {
             engine_name: engine_name.clone(),
         });
         let report = VolumeReport {
+            wishes: Vec::new(),
             engine: "podman".to_owned(),
             mounted: mounted.collect(),
             present: [engine_name].into(),

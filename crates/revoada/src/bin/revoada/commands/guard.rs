@@ -7,7 +7,8 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use clap::{Args, Subcommand};
-use revoada::node::guard::{self, GuardSetup};
+use revoada::node::config::JobsConfig;
+use revoada::node::guard::{self, AbortVolumes, GuardSetup};
 use revoada_core::error::ErrorKind;
 
 use crate::failure::{CliError, CommandExit, CommandOutcome};
@@ -60,6 +61,8 @@ pub fn run(arguments: &GuardArguments) -> CommandOutcome {
     // This file itself, even if an upgrade has replaced it.
     let mut target = Command::new("/proc/self/exe");
     target.args(["guard", "wait"]);
+    // The note is in the node's folder.
+    let agent = note.with_file_name(JobsConfig::FOLDER);
     let setup = GuardSetup {
         folder: folder.clone(),
         kubelet: kubelet.clone(),
@@ -68,6 +71,7 @@ pub fn run(arguments: &GuardArguments) -> CommandOutcome {
         volumes: volumes.clone(),
         watchdog: watchdog.clone(),
         target,
+        abort_volumes: AbortVolumes(Box::new(move || revoada_agent::abort_mirrors(&agent))),
     };
     guard::run(setup)
         .map(|()| CommandExit::Done)

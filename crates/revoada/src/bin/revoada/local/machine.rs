@@ -564,17 +564,24 @@ impl MachineFolders {
         self.move_aside(left)
     }
 
-    /// Moves these entries and the copies of mirrored volumes into a folder beside the node, and returns that folder.
+    /// Moves these entries and the volumes in the node's folder into a folder beside the node, and returns that folder.
     fn keep_aside(&self, mut kept: Vec<PathBuf>) -> Result<Option<PathBuf>, CliError> {
-        let copies = revoada_agent::mirror_copies_folder(&self.data.join(JobsConfig::FOLDER));
-        let has_copies = !paths_in(&copies, |_| true)?.is_empty();
-        kept.extend(has_copies.then_some(copies));
+        let (agent, mut found) = (self.data.join(JobsConfig::FOLDER), Vec::new());
+        for (folder, what) in [
+            (
+                revoada_agent::mirror_copies_folder(&agent),
+                "the copies of mirrored volumes",
+            ),
+            (revoada_agent::local_volumes_folder(&agent), "the local volumes"),
+        ] {
+            if !paths_in(&folder, |_| true)?.is_empty() {
+                kept.push(folder);
+                found.push(what);
+            }
+        }
         let former = self.move_aside(kept)?;
-        if let Some(former) = former.as_ref().filter(|_| has_copies) {
-            note(format!(
-                "the copies of mirrored volumes are kept in {}",
-                former.display()
-            ));
+        if let Some(former) = former.as_ref().filter(|_| !found.is_empty()) {
+            note(format!("{} are kept in {}", found.join(" and "), former.display()));
         }
         Ok(former)
     }

@@ -29,7 +29,7 @@ pub struct MovedVolume {
 /// A volume that no other node can take stays too, with a warning.
 pub async fn move_volumes(context: &CommandContext, node: &str) -> Result<Vec<MovedVolume>, CliError> {
     let mut moved: Vec<MovedVolume> = Vec::new();
-    if !WorkRunners::of(context).await?.has_jobs() {
+    if !WorkRunners::of(context).await?.has_volumes_and_routes() {
         return Ok(moved);
     }
     for volume in volumes_in_use(context, node).await? {
