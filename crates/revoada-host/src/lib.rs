@@ -64,8 +64,8 @@ pub use options::NodeOptions;
 pub use page::PageContext;
 #[cfg(feature = "kubernetes")]
 pub use revoada_kubernetes::{
-    KUBECONFIG_EXTENSION, KubeconfigMade, ProgramLookup, kubernetes_version_found, look_for_programs,
-    programs_with_logs,
+    KUBECONFIG_EXTENSION, KubeconfigMade, MachineCleanupError, ProgramLookup, clean_up_machine, component_warning,
+    kubernetes_version_found, look_for_programs, programs_with_logs,
 };
 pub use revoada_mesh::keyspace::EntropySource;
 pub use revoada_mesh::log::{RaftLogOptions, ScriptedFaults};

@@ -25,9 +25,9 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
+use super::KubernetesHost;
 use super::keys::{ADMINISTRATORS, CertificateSubject, KeysError, KubernetesKeys};
 use super::proxy::{self, ApiServerAddresses};
-use super::{KubernetesHost, keeper};
 
 const JSON: &str = "application/json";
 /// Maximum number of idle connections of a client. A watch has its own.
@@ -75,11 +75,6 @@ pub(super) struct KubernetesClient {
 }
 
 impl KubernetesClient {
-    /// Creates an administrator's client, on a node that can decrypt the keys.
-    pub fn of_host(host: &KubernetesHost) -> Result<Self, KubernetesClientError> {
-        Self::new(&keeper::keys(host)?, host.servers.clone(), host.now())
-    }
-
     /// Creates a client with the rights of this machine's kubelet; none until the leader has sent its credentials.
     pub fn of_kubelet(host: &KubernetesHost) -> Result<Option<Self>, KubernetesClientError> {
         let Some(credentials) = host.received.borrow().credentials.clone() else {

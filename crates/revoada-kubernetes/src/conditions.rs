@@ -13,6 +13,15 @@ use revoada_core::payloads::{ProgramSeen, ProgramState};
 use revoada_core::timestamp::milliseconds;
 use revoada_mesh::keyspace::WallClock;
 
+/// The begin of the detail of a warning. Its state is `unused`, which the health check of every version lets pass.
+const WARNING: &str = "warning: ";
+
+/// Returns the text of a condition that is a warning.
+pub fn warning_of(seen: &ProgramSeen) -> Option<&str> {
+    let text = seen.detail.strip_prefix(WARNING);
+    text.filter(|_| seen.state == ProgramState::Unused)
+}
+
 /// The conditions of one node.
 pub(super) struct ComponentConditions {
     clock_ms: WallClock,
@@ -54,6 +63,21 @@ impl ComponentConditions {
     /// Reports a problem that was repaired, with a remedy in case it comes again. It stays listed for a while.
     pub fn report_repaired(&self, part: &'static str, what: &str) {
         self.fails(part, what);
+        let lasts_ms = milliseconds(limits::COMPONENT_STABLE_AFTER);
+        self.until_ms.lock().insert(part, (self.clock_ms)() + lasts_ms);
+    }
+
+    /// Reports a problem that `health` shows without failing.
+    pub fn warn(&self, part: &'static str, why: &str) {
+        self.until_ms.lock().remove(part);
+        if self.set_state(part, ProgramState::Unused, &format!("{WARNING}{why}")) {
+            tracing::warn!(part, why, "Kubernetes has a problem");
+        }
+    }
+
+    /// The same for a problem that is over. It stays listed for a while.
+    pub fn warn_for_a_while(&self, part: &'static str, what: &str) {
+        self.warn(part, what);
         let lasts_ms = milliseconds(limits::COMPONENT_STABLE_AFTER);
         self.until_ms.lock().insert(part, (self.clock_ms)() + lasts_ms);
     }
@@ -132,6 +156,18 @@ mod tests {
         assert_eq!(conditions.beside(&[]).len(), 1);
         clock.fetch_add(limits::COMPONENT_STABLE_AFTER.as_millis() as u64, Ordering::Relaxed);
         assert_eq!(conditions.beside(&[]), []);
+    }
+
+    #[test]
+    fn a_warning_lasts_if_its_problem_returns_after_a_repair() {
+        let (conditions, clock) = conditions();
+        conditions.warn_for_a_while("a", "it was missing");
+        conditions.warn("a", "it is missing");
+        conditions.set_state("b", ProgramState::Unused, "it is not needed");
+        clock.fetch_add(limits::COMPONENT_STABLE_AFTER.as_millis() as u64, Ordering::Relaxed);
+        let reported = conditions.beside(&[]);
+        let warnings: Vec<_> = reported.iter().map(warning_of).collect();
+        assert_eq!(warnings, [Some("it is missing"), None]);
     }
 
     #[test]

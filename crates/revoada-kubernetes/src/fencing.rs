@@ -36,7 +36,7 @@ const OURS: &str = "revoada-";
 /// Name of the component that `status` lists for a fenced machine.
 const FENCE: &str = "fence";
 /// Folder of the guards' leases. It is in memory, and empty after a boot.
-const RUN: &str = "/run/revoada";
+pub(super) const RUN: &str = "/run/revoada";
 /// Number of times that a Node object is read again after somebody else has changed it.
 const ATTEMPTS: usize = 5;
 

@@ -8,12 +8,26 @@ use revoada_node::subsystem::ComponentApi;
 use revoada_store::HealthCheck;
 use revoada_store::admin::NodeStatus;
 
+use super::conditions::warning_of;
+
 /// The Kubernetes API, in a cluster that declares it.
 pub(super) struct KubernetesApiHealth;
 
 impl ComponentApi for KubernetesApiHealth {
     fn check(&self, nodes: &[NodeStatus]) -> HealthCheck {
         programs(nodes)
+    }
+
+    fn warnings(&self, nodes: &[NodeStatus]) -> Vec<HealthCheck> {
+        let there = nodes.iter().filter(|node| node.membership != MemberLiveness::Dead);
+        let conditions = there.flat_map(|node| node.programs.iter().map(move |seen| (&node.name, seen)));
+        let warning = |(node, seen): (&String, &ProgramSeen)| {
+            Some(HealthCheck::warning(
+                &seen.name,
+                &format!("{node}: {}", warning_of(seen)?),
+            ))
+        };
+        conditions.filter_map(warning).collect()
     }
 
     fn is_served(&self, nodes: &[NodeStatus]) -> bool {

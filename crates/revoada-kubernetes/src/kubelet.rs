@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use revoada_core::limits;
+use revoada_core::payloads::ProgramState;
 use revoada_net::durable_file::{DurableFile, FileReaders};
 use revoada_net::file_stamp::FileStamp;
 use revoada_supervise::FoundBinary;
@@ -40,6 +41,8 @@ pub(super) struct OwnKubelet {
     waits: Mutex<WaitingKubelet>,
     /// The machine has no Pods, and gets none.
     is_empty: AtomicBool,
+    /// It has to restart, in order to register its Node again.
+    must_restart: AtomicBool,
 }
 
 /// A kubelet that is available and has to wait, with the reason. Empty if there is none.
@@ -61,12 +64,23 @@ impl OwnKubelet {
             original: Mutex::default(),
             waits: Mutex::default(),
             is_empty: AtomicBool::new(false),
+            must_restart: AtomicBool::new(false),
         }
     }
 
     /// Returns the kubelet that has to wait.
     pub fn waits(&self) -> WaitingKubelet {
         self.waits.lock().clone()
+    }
+
+    /// Asks for a restart, without a wait for this node's turn.
+    pub fn request_restart(&self) {
+        self.must_restart.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns true once after each [`Self::request_restart`].
+    pub fn take_restart_request(&self) -> bool {
+        self.must_restart.swap(false, Ordering::Relaxed)
     }
 
     /// Returns the kubelet to start now, or the reason why there is none. Blocks for a moment.
@@ -123,6 +137,14 @@ impl OwnKubelet {
         }
         *original = Some(stamp);
         Ok(())
+    }
+}
+
+impl KubernetesHost {
+    /// Returns true if the kubelet of this machine answers its probes.
+    pub(super) fn has_ready_kubelet(&self) -> bool {
+        let reported = self.reported.lock();
+        (reported.iter()).any(|seen| seen.name == KUBELET && seen.state == ProgramState::Ready)
     }
 }
 

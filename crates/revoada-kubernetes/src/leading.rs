@@ -7,8 +7,15 @@ use std::sync::Arc;
 use revoada_core::limits;
 use tokio::time::{Instant, sleep};
 
-use super::api::KubernetesClient;
+use super::api::{KubernetesClient, KubernetesClientError};
 use super::{KubernetesHost, in_full, keeper};
+
+impl KubernetesClient {
+    /// Creates an administrator's client, on a node that can decrypt the keys.
+    pub fn of_host(host: &KubernetesHost) -> Result<Self, KubernetesClientError> {
+        Self::new(&keeper::keys(host)?, host.servers.clone(), host.now())
+    }
+}
 
 /// Runs `work` with an administrator's client whenever this node leads. Never returns.
 ///

@@ -23,10 +23,12 @@
 mod admission;
 mod api;
 mod certs;
+mod cni_plugins;
 mod conditions;
 mod config;
 mod control_plane;
 mod controllers;
+mod cri;
 mod declared_settings;
 mod dns;
 mod events;
@@ -42,12 +44,14 @@ mod kubeconfig;
 mod kubelet;
 mod leading;
 mod leases;
+mod leaving;
 mod listeners;
 mod logs;
 mod machine;
 mod network;
 mod network_policies;
 mod nodes;
+mod own_node;
 #[cfg(test)]
 mod pinned_file;
 mod programs;
@@ -57,6 +61,7 @@ mod requests;
 mod restores;
 mod routes;
 mod subsystem;
+mod user_requests;
 mod users;
 pub mod volume_store;
 mod volumes;
@@ -95,11 +100,13 @@ use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 
 pub use admission::ServeWebhook;
+pub use conditions::warning_of as component_warning;
 pub use config::KubernetesPlace;
 pub use controllers::{ControllerClient, KubernetesControllers};
 #[cfg(feature = "testing")]
 pub use keeper::{begin_rotation, is_locked_out, put_keys_of};
 pub use kubeconfig::{KUBECONFIG_EXTENSION, KubeconfigMade};
+pub use leaving::{MachineCleanupError, clean_up_machine};
 pub use listeners::EtcdSocket;
 pub use logs::programs_with_logs;
 pub use programs::{ProgramLookup, look_for_programs, version_found as kubernetes_version_found};
@@ -321,14 +328,17 @@ impl Kubernetes {
             beside.spawn(learn(running.consensus.clone(), knowledge_sender));
             beside.spawn(keeper::keep(running.clone()));
             beside.spawn(issuers::remember(running.clone()));
+            beside.spawn(network_policies::keep(running.clone()));
+            beside.spawn(user_requests::keep(running.clone()));
             if running.place.has_own_machine() {
                 beside.spawn(keeper::poll_leader(running.clone(), received_sender));
                 beside.spawn(nodes::keep(running.clone()));
                 beside.spawn(kubelet::check_for_pods(running.clone()));
+                beside.spawn(own_node::keep(running.clone()));
+                beside.spawn(cni_plugins::keep(running.clone()));
                 beside.spawn(fencing::keep(running.clone()));
                 if !running.has_own_pod_network() {
                     beside.spawn(network::keep(running.clone()));
-                    beside.spawn(network_policies::keep(running.clone()));
                 }
             }
             tokio::select! {

@@ -32,11 +32,11 @@ use super::kubelet::{KUBELET, WaitingKubelet};
 use super::{KubernetesHost, files, in_full};
 
 /// The component that routes the addresses of Services to Pods.
-const KUBE_PROXY: &str = "kube-proxy";
+pub(super) const KUBE_PROXY: &str = "kube-proxy";
 /// Default socket of containerd.
 const CONTAINERD: &str = "/run/containerd/containerd.sock";
 /// The folder of their keys and settings, in that of the node's Kubernetes.
-const FOLDER: &str = "machine";
+pub(super) const FOLDER: &str = "machine";
 /// The folder for the operator's own kubelet settings.
 const DROP_INS: &str = "kubelet.conf.d";
 /// Name of the condition that reports files which cannot be written.
@@ -94,6 +94,9 @@ impl PodComponents {
         let control_plane: Vec<_> = host.payloads.iter().map(|payload| payload.program).collect();
         for program in &self.programs {
             let seen = program.seen();
+            if seen.name == KUBELET && host.kubelet.take_restart_request() {
+                program.stop();
+            }
             if program.may_restart() && !program.is_stopping() && sight.is_next(&seen.name, &control_plane) {
                 tracing::info!(
                     component = seen.name,

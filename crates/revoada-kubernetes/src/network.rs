@@ -30,8 +30,10 @@ use super::{KubernetesHost, machine};
 const NETWORK: &str = "pod-network";
 
 /// The folder in which container runtimes look for a network. They use the first file.
-const CNI: &str = "/etc/cni/net.d";
-const CNI_FILE: &str = "10-revoada.conflist";
+pub(super) const CNI: &str = "/etc/cni/net.d";
+pub(super) const CNI_FILE: &str = "10-revoada.conflist";
+/// The file with the addresses of all Pods, in the folder of the node's Kubernetes. `leave` finds the rules by it.
+pub(super) const NOTE: &str = "pod-network";
 
 /// The kernel's switch for forwarding packets between networks.
 const FORWARDING: &str = "/proc/sys/net/ipv4/ip_forward";
@@ -41,7 +43,7 @@ const BRIDGE_ANSWERS: &str = "/proc/sys/net/ipv4/conf/cni0/proxy_arp";
 
 /// Returns the rules for the packets of Pods, as arguments of iptables after `-A`. The packets leave with the machine's
 /// address, and pass a firewall that drops unknown ones, as Docker's does.
-fn rules(pods: AddressRange) -> [(&'static str, String); 3] {
+pub(super) fn rules(pods: AddressRange) -> [(&'static str, String); 3] {
     [
         ("nat", format!("POSTROUTING -s {pods} ! -d {pods} -j MASQUERADE")),
         ("filter", format!("FORWARD -s {pods} -j ACCEPT")),
@@ -83,6 +85,12 @@ async fn connect_pods(host: &KubernetesHost) -> Result<(), String> {
             host.place.pods
         )
     })?;
+    let note = host.folder.join(NOTE);
+    if !note.exists() {
+        let noted =
+            fs::create_dir_all(&host.folder).and_then(|()| super::files::put(&note, &host.place.pods.to_string()));
+        noted.map_err(|error| format!("cannot write {}: {error}", note.display()))?;
+    }
     let written = write_cni(Path::new(CNI), pods);
     written.map_err(|error| format!("cannot write {CNI}/{CNI_FILE}: {error}"))?;
     switch_on(Path::new(FORWARDING))?;

@@ -14,7 +14,7 @@ mod node_service;
 mod plan;
 mod pods;
 mod provisioner;
-mod socket;
+pub(crate) mod socket;
 
 use std::sync::Arc;
 

@@ -142,6 +142,9 @@ pub trait ComponentApi: Send + Sync {
     /// Checks the components on all nodes.
     fn check(&self, nodes: &[NodeStatus]) -> HealthCheck;
 
+    /// Returns the problems that the nodes report and that leave the cluster healthy.
+    fn warnings(&self, nodes: &[NodeStatus]) -> Vec<HealthCheck>;
+
     /// Returns true if clients are answered.
     fn is_served(&self, nodes: &[NodeStatus]) -> bool;
 

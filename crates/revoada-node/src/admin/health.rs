@@ -46,6 +46,7 @@ impl<R: Runtime> NodeAdmin<R> {
             .chain(refused)
             .chain(disks.map(|detail| wrong("disks", detail)))
             .chain(of_subsystems)
+            .chain(self.api().into_iter().flat_map(|api| api.warnings(nodes)))
             .chain(room.map(|detail| wrong("room", detail)))
             .collect()
     }

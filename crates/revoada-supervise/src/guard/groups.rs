@@ -39,6 +39,16 @@ impl PodGroups {
         Ok(Self { trees })
     }
 
+    /// Keeps only the trees at the top of their hierarchy below `root`. Deeper ones may belong to a cluster that runs in
+    /// a container.
+    #[must_use]
+    pub fn without_nested(mut self, root: &Path) -> Self {
+        // With cgroup v1, the root has a folder for each hierarchy.
+        let depth = if root.join("cgroup.procs").exists() { 1 } else { 2 };
+        self.trees.retain(|tree| tree.ancestors().nth(depth) == Some(root));
+        self
+    }
+
     /// Returns the top group of each tree.
     pub fn trees(&self) -> impl Iterator<Item = &Path> {
         self.trees.iter().map(PathBuf::as_path)

@@ -35,7 +35,7 @@ use revoada_core::limits;
 pub use folder::{GuardFolder, boot_time};
 pub use groups::PodGroups;
 pub use link::{GuardLink, GuardedNodeFiles, provide_guard};
-use mounts::PodVolumes;
+pub use mounts::PodVolumes;
 use node::WatchedNode;
 pub use protection::prefer_this_process;
 pub use stalled_volumes::AbortVolumes;

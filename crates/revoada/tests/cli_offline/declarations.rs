@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::{DECLARATION, Folder};
+use super::{DECLARATION, Folder, Ran, command};
 
 #[test]
 fn a_valid_declaration_has_an_id_and_a_digest_and_exits_0() {
@@ -182,6 +182,26 @@ fn a_declaration_to_change_is_printed_in_each_format() {
     assert_eq!(printed("json").json()["name"], "lab");
     assert!(printed("yaml").stdout.contains("# ") && printed("hcl").stdout.contains("name = \"lab\""));
     assert_eq!(printed("table").code, 2);
+}
+
+#[test]
+fn init_without_the_components_of_kubernetes_writes_nothing_and_can_print() {
+    let folder = Folder::new();
+    let init = |more: &[&str]| {
+        let mut command = command(folder.0.path());
+        command
+            .env("PATH", folder.0.path())
+            .args(["init", "--api", "kubernetes", "--dir"]);
+        Ran::of(command.arg(folder.path("node")).args(more).output().unwrap())
+    };
+    let refused = init(&[]);
+    assert!(
+        refused.code == 1 && refused.stderr.contains("kube-apiserver"),
+        "{}",
+        refused.stderr
+    );
+    assert!(init(&["--print"]).stdout.contains("kind: kubernetes"));
+    assert!(!folder.path("node").exists());
 }
 
 #[test]

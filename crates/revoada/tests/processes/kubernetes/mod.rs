@@ -7,6 +7,7 @@ mod broken;
 mod clients;
 mod control_plane;
 mod face;
+mod faults;
 mod fencing;
 mod forwarding;
 mod full;

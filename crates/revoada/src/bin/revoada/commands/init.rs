@@ -18,7 +18,7 @@ use serde_json::json;
 
 use super::cluster_file::digest_of_token_file;
 use super::job::environment::{self, NomadEnvironment, WithNomadEnvironment};
-use super::{check, declaration_file, declare, up};
+use super::{check, declaration_file, declare, init_components, up};
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::local::machine::MachineFolders;
@@ -201,6 +201,7 @@ pub async fn run(context: &CommandContext, arguments: &InitArguments) -> Command
     let name = arguments.machine.node_name.as_deref().unwrap_or(FIRST_NODE);
     let declaration = declaration(arguments)?;
     check::must_be_supported(&declaration, check::nodes_min(&declaration))?;
+    init_components::check(&declaration.face().spec, arguments.declaration.is_some(), &folders)?;
     if let Some(witness) = declaration.witness().filter(|witness| *witness != name) {
         return Err(CliError::invalid(format!("the witness {witness} has not joined yet")).hint(
             "declare the topology quorum-3m, in which the same three machines vote; or add the witness with `revoada \

@@ -120,6 +120,7 @@ pub async fn run(context: &CommandContext, arguments: &JoinArguments) -> Command
                 next.listen
             ));
             keep_settings(&folders, config)?;
+            crate::local::pods::clean_up(&folders).await?;
             // After a recovery it may have writes that the cluster lost.
             if let Some(path) = folders.delete_except_log()? {
                 note(format!(

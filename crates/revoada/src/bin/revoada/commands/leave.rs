@@ -15,8 +15,8 @@ use super::volume::{left_behind, mirror};
 use crate::confirm::confirm;
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
-use crate::local::jobs;
 use crate::local::machine::MachineFolders;
+use crate::local::{jobs, pods};
 use crate::node_client;
 
 /// Time limit for another node to replace this one.
@@ -37,7 +37,10 @@ engine; the command names them first. Older data and settings that `join` has
 kept, in former-TIME and removed-CLUSTER.yaml, stay too. `revoada remove NODE`
 removes a node from another machine, even if the node is down.
 
-The copies of mirrored volumes are not deleted: they move to former-TIME.")]
+The copies of mirrored volumes are not deleted: they move to former-TIME.
+
+With Kubernetes, the machine's kubelet, kube-proxy, CoreDNS and Pods are
+stopped, and its rules, routes and CNI file are removed.")]
 pub struct LeaveArguments {
     /// Does not ask for confirmation
     #[arg(long)]
@@ -109,6 +112,8 @@ pub async fn run(context: &CommandContext, arguments: &LeaveArguments) -> Comman
     }
     let was_removed = folders.was_removed();
     folders.stop().await?;
+    // Before the volumes that they use.
+    pods::clean_up(&folders).await?;
     jobs::end_tasks(folders.data(), true).await?;
     folders.delete()?;
     context.out.value(&json!({"left": name}), || match was_removed {

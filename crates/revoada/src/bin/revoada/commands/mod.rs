@@ -33,6 +33,7 @@ pub mod history;
 pub mod image;
 pub mod ingress;
 pub mod init;
+mod init_components;
 pub mod install;
 mod installation;
 mod interruption;

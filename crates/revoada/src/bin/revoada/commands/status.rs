@@ -205,6 +205,8 @@ fn programs(nodes: &[NodeStatus], device: OutputDevice) -> String {
     for (node, seen) in nodes
         .iter()
         .flat_map(|node| node.programs.iter().map(move |seen| (node, seen)))
+        // These are among the cluster's warnings.
+        .filter(|(_, seen)| revoada::node::component_warning(seen).is_none())
     {
         let style = match seen.state {
             ProgramState::Ready => TextStyle::Good,

@@ -25,7 +25,7 @@ use tokio::process::Child;
 use super::folder::LocalClusterFolder;
 use super::process::LocalNodeProcess;
 use super::service::{self, UNIT};
-use super::{ownership, start};
+use super::{drop_in, ownership, start};
 use crate::failure::CliError;
 use crate::node_client::{self, NodeProbeFailure};
 use crate::output::note;
@@ -87,6 +87,11 @@ impl MachineFolders {
             data: dir,
             has_unit: false,
         })
+    }
+
+    /// Returns true if systemd runs the node.
+    pub const fn has_unit(&self) -> bool {
+        self.has_unit
     }
 
     /// The node's configuration.
@@ -419,6 +424,13 @@ impl MachineFolders {
         let mut spawned = None;
         if self.has_unit {
             ownership::give_to_folder_owner(&self.data, &self.node_entries()?)?;
+            // The node itself reports a cluster file that it cannot use.
+            if let Some(cluster) = fs::read(self.cluster_file())
+                .ok()
+                .and_then(|bytes| ClusterFile::parse(&bytes).ok())
+            {
+                drop_in::write(&service::own_unit(), &cluster.declaration().face().spec)?;
+            }
             service::enable().await?;
         } else if self.process().is_none() {
             spawned = Some(start::spawn_node(&self.config(), &self.data, &self.log())?);
@@ -511,6 +523,7 @@ impl MachineFolders {
         if self.has_unit {
             service::keep_edits(&service::own_unit())?;
             paths.push(service::own_unit());
+            paths.extend(drop_in::own(&service::own_unit()));
         }
         for path in paths {
             remove(&path, fs::remove_file(&path))?;

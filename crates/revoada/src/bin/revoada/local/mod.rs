@@ -13,6 +13,7 @@
 //! supervisor that stays and restarts nodes. A cluster that keeps its topology without one is the point.
 
 pub mod config;
+mod drop_in;
 pub mod folder;
 pub mod jobs;
 pub mod lock;
@@ -20,6 +21,7 @@ pub mod machine;
 pub mod make;
 pub mod members;
 mod ownership;
+pub mod pods;
 pub mod ports;
 #[expect(
     unsafe_code,
