@@ -29,6 +29,7 @@ pub mod frames;
 mod http;
 mod ingress;
 pub mod job_reports;
+mod kubernetes_release;
 pub mod login;
 pub mod message;
 pub mod network;

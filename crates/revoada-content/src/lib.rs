@@ -18,5 +18,8 @@ pub use address::{ContentAddress, ImageDigest};
 pub use error::ContentError;
 pub use model::{BlobInfo, BlobStream, ContentLosses, ImageReference, ManifestRecord, SharedRecord};
 pub use peers::{ContentNeeds, ContentPeers, NeededImage};
-pub use service::{ContentItem, ContentItemKind, ContentService, ContentSettings, LastCopiesCount, answer_record_read};
+pub use service::{
+    ContentItem, ContentItemKind, ContentService, ContentSettings, KUBERNETES_RELEASE_RECORD, LastCopiesCount,
+    answer_record_read,
+};
 pub use store::BlobWriter;

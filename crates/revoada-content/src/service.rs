@@ -51,6 +51,7 @@ use tokio::time::Instant;
 
 pub use self::reader::answer_record_read;
 pub use inventory::{ContentItem, ContentItemKind};
+pub use keys::KUBERNETES_RELEASE_RECORD;
 pub use last_copies::LastCopiesCount;
 
 use self::limits::{COLLECTION_PAUSE_MAX, COLLECTION_PAUSE_MIN, FILE_UPLOADS_MAX, RETENTION_PARTS};

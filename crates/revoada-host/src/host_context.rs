@@ -32,6 +32,9 @@ pub(crate) struct HostContext<'a> {
     /// The volumes for PersistentVolumes, once the jobs have started.
     #[cfg(feature = "kubernetes")]
     pub volumes: Option<Arc<dyn revoada_kubernetes::volume_store::VolumeStore>>,
+    /// The store of the programs of Kubernetes, once the content has started.
+    #[cfg(feature = "kubernetes")]
+    pub release: Option<Arc<dyn revoada_kubernetes::ReleaseStore>>,
     /// The tags of the cluster's registry, once the content has started.
     #[cfg(feature = "jobs")]
     pub tags: Option<Arc<dyn revoada_jobs::PushedTags>>,

@@ -94,6 +94,11 @@ pub(crate) fn start(
         node.cluster_file,
         node.member.address().get().ip(),
     )?;
+    let is_managed = node.cluster_file.declaration().face().spec.has_managed_programs();
+    if is_managed && host.release.is_none() {
+        let what = "the cluster declares managedPrograms: enable the feature `content` of the crate revoada".to_owned();
+        return Err(BootError::Unsupported { what });
+    }
     let running = settings.zip(host.etcd.clone()).map(|(settings, etcd)| {
         let context = KubernetesContext {
             key: key.clone(),
@@ -111,6 +116,7 @@ pub(crate) fn start(
             access: node.access.clone(),
             audit: node.audit.clone(),
             volumes: host.volumes.clone(),
+            release: host.release.clone().filter(|_| is_managed),
         };
         let started = Kubernetes::start(settings, context);
         host.gateway.0.get_or_init(|| started.user_proxy.clone());

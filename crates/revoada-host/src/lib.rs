@@ -26,6 +26,8 @@ mod jobs;
 pub mod joining;
 #[cfg(feature = "kubernetes")]
 mod kubernetes;
+#[cfg(all(feature = "content", feature = "kubernetes"))]
+mod kubernetes_release;
 #[cfg(all(feature = "jobs", feature = "kubernetes"))]
 mod kubernetes_traffic;
 mod listen;
@@ -64,8 +66,8 @@ pub use options::NodeOptions;
 pub use page::PageContext;
 #[cfg(feature = "kubernetes")]
 pub use revoada_kubernetes::{
-    KUBECONFIG_EXTENSION, KubeconfigMade, MachineCleanupError, ProgramLookup, clean_up_machine, component_warning,
-    kubernetes_version_found, look_for_programs, programs_with_logs,
+    KUBECONFIG_EXTENSION, KubeconfigMade, MachineCleanupError, ProgramLookup, RELEASE_CONDITION, clean_up_machine,
+    component_warning, kubernetes_version_found, look_for_programs, programs_with_logs,
 };
 pub use revoada_mesh::keyspace::EntropySource;
 pub use revoada_mesh::log::{RaftLogOptions, ScriptedFaults};

@@ -33,6 +33,11 @@ pub(crate) async fn start(
     if let Some(content) = &content {
         host.tags = Some(content.pushed_tags());
     }
+    #[cfg(all(feature = "content", feature = "kubernetes"))]
+    if let Some(content) = &content {
+        let store = crate::kubernetes_release::ContentReleaseStore(content.service().clone());
+        host.release = Some(Arc::new(store));
+    }
     #[cfg(not(feature = "content"))]
     if let Some(why) = crate::served::unserved_content(node.cluster_file.declaration()) {
         tracing::warn!("{why}");

@@ -12,7 +12,7 @@ use revoada_core::limits;
 use revoada_core::payloads::{KUBE_APISERVER, KUBE_CONTROLLER_MANAGER, ProgramState};
 use revoada_net::tls::{ClientTls, ServerTrust, TlsError, TlsRules};
 use revoada_supervise::{
-    ComponentLaunch, ComponentLifetime, FoundBinary, ReadinessProbe, RetryBackoff, SupervisedComponent,
+    ComponentLaunch, ComponentLifetime, ComponentProbe, FoundBinary, ReadinessProbe, RetryBackoff, SupervisedComponent,
 };
 use rustls::ClientConfig;
 use tokio::time::Instant;
@@ -263,11 +263,11 @@ impl KubernetesHost {
             folder: self.folder.clone(),
             log: self.folder.join(format!("{name}.log")),
             environment: &[],
-            probe: ReadinessProbe {
+            probe: ComponentProbe::Http(ReadinessProbe {
                 address,
                 path,
                 tls: Some(tls),
-            },
+            }),
             see: self.see(name),
             address_from: Some(address_from),
             address: (name == KUBE_APISERVER).then_some(address),

@@ -32,7 +32,7 @@ use tower::ServiceExt as _;
 use super::keys::KeysError;
 use super::refusal::refused;
 use super::routes;
-use super::{KubernetesHost, keeper, listeners, logs, users};
+use super::{KubernetesHost, keeper, listeners, logs, release_routes, users};
 
 /// Number of the request that forwards a call.
 const PASSED_ON: u8 = SubsystemRequest::KubernetesCall.verb();
@@ -57,6 +57,7 @@ pub(super) fn for_operators(host: &Arc<KubernetesHost>) -> Router {
     let with_keys = middleware::from_fn_with_state(host.clone(), by_whoever_has_keys);
     let own = logs::routes()
         .merge(listeners::routes())
+        .merge(release_routes::routes())
         .merge(users::kubeconfig::routes())
         .with_state(host.clone());
     routes::routes(host.clone()).route_layer(with_keys).merge(own)

@@ -26,6 +26,7 @@ mod certs;
 mod cni_plugins;
 mod conditions;
 mod config;
+mod containerd;
 mod control_plane;
 mod controllers;
 mod cri;
@@ -57,6 +58,8 @@ mod pinned_file;
 mod programs;
 mod proxy;
 mod refusal;
+mod release;
+mod release_routes;
 mod requests;
 mod restores;
 mod routes;
@@ -111,6 +114,8 @@ pub use listeners::EtcdSocket;
 pub use logs::programs_with_logs;
 pub use programs::{ProgramLookup, look_for_programs, version_found as kubernetes_version_found};
 pub use proxy::KubernetesUserProxy;
+pub use release::{RELEASE_CONDITION, RecordedRelease, ReleaseStore, ReleaseStoreError};
+pub use revoada_kubernetes_release::{KubernetesRelease, ReleaseFile};
 pub use subsystem::KubernetesSubsystem;
 
 use conditions::ComponentConditions;
@@ -123,6 +128,7 @@ use listeners::EndpointHandover;
 use machine::PodComponents;
 use programs::{KubernetesBinaries, KubernetesMinorVersion};
 use proxy::ApiServerAddresses;
+use release::ManagedPrograms;
 use revoada_node::fencing::Fencing;
 use revoada_node::tasks::panicked;
 use revoada_store::Quota;
@@ -184,7 +190,10 @@ impl KubernetesSettings {
         let initial_members = cluster_file.initial_members().len();
         let face = &cluster_file.declaration().face().spec;
         let place = KubernetesAddresses::of(here).and_then(|place| place.with(face, initial_members));
-        let place = place.map_err(unsupported)?;
+        let mut place = place.map_err(unsupported)?;
+        if face.has_managed_programs() {
+            place.runtime.get_or_insert_with(|| containerd::SOCKET.into());
+        }
         let folder = here.folder.join("kubernetes");
         // Components get this path, and run in another folder.
         let folder =
@@ -243,6 +252,8 @@ pub struct KubernetesContext {
     pub audit: AuditTrail,
     /// The cluster's volumes; none in a build without jobs.
     pub volumes: Option<Arc<dyn volume_store::VolumeStore>>,
+    /// The store of the programs, in a cluster with `managedPrograms`.
+    pub release: Option<Arc<dyn ReleaseStore>>,
 }
 
 /// The Kubernetes of a running node.
@@ -265,7 +276,11 @@ impl Kubernetes {
         let (knowledge_sender, knowledge) = watch::channel(RoleKnowledge::Old);
         let (received_sender, received) = watch::channel(KubernetesNodeState::default());
         let face = parts.cluster_file.declaration().face();
-        let programs = KubernetesBinaries::of(&face.spec).map(Arc::new);
+        let managed = parts
+            .release
+            .map(|store| Arc::new(ManagedPrograms::open(store, &settings.folder)));
+        let bin = managed.as_ref().map(|managed| managed.folder.bin());
+        let programs = KubernetesBinaries::of(&face.spec).map(|programs| Arc::new(programs.or_managed_in(bin)));
         let credentials = Arc::new(LabelledCredentials::new(parts.access));
         let user_proxy = users::connections::user_proxy(credentials.clone(), servers.clone());
         let conditions = ComponentConditions::new(parts.clock_ms.clone());
@@ -291,6 +306,7 @@ impl Kubernetes {
             aside: EndpointHandover::default(),
             payloads: payloads::payloads(face.kind()),
             programs,
+            managed,
             servers: servers.clone(),
             received,
             admissions: BootstrapCredentialsCache::default(),
@@ -330,6 +346,9 @@ impl Kubernetes {
             beside.spawn(issuers::remember(running.clone()));
             beside.spawn(network_policies::keep(running.clone()));
             beside.spawn(user_requests::keep(running.clone()));
+            if let Some(managed) = running.managed.clone() {
+                beside.spawn(release::keep(running.clone(), managed));
+            }
             if running.place.has_own_machine() {
                 beside.spawn(keeper::poll_leader(running.clone(), received_sender));
                 beside.spawn(nodes::keep(running.clone()));
@@ -384,6 +403,8 @@ struct KubernetesHost {
     cluster_file: Arc<ClusterFile>,
     payloads: &'static [ControlPlaneComponent],
     programs: Option<Arc<KubernetesBinaries>>,
+    /// The source of those, in a cluster with `managedPrograms`.
+    managed: Option<Arc<ManagedPrograms>>,
     consensus: Consensus,
     view: watch::Receiver<GossipView>,
     fencing: Arc<Fencing>,
@@ -484,6 +505,7 @@ impl KubernetesHost {
         let wanted = payloads::wanted(self.payloads, &sight);
         for (name, wanted) in &wanted {
             match (wanted, runs.programs.get(name)) {
+                (ComponentAction::Runs, None) if !self.has_programs() => {}
                 (ComponentAction::Runs, None) => self.start(runs, name),
                 (ComponentAction::Stops, Some(program)) => program.stop(),
                 (ComponentAction::Restarts, Some(program)) if program.may_restart() && !program.is_stopping() => {
@@ -503,7 +525,9 @@ impl KubernetesHost {
             self.delete_files(&mut runs.component_files);
         }
         self.renew(&mut runs.component_files);
-        runs.machine.reconcile(self, &sight);
+        if self.has_programs() {
+            runs.machine.reconcile(self, &sight);
+        }
         let seen = self.seen(runs);
         self.report(runs, &seen);
         programs.insert(self.me, seen);

@@ -8,18 +8,17 @@
 mod credentials;
 
 use std::fs;
-use std::io::{self, Read as _, Write as _};
+use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use futures::FutureExt as _;
 use revoada_core::keyspace::Revision;
-use revoada_core::limits;
 use revoada_core::payloads::{ComponentObservations, ProgramSeen, ProgramState};
 use revoada_supervise::{
-    ComponentLaunch, ComponentLifetime, FoundBinary, ReadinessProbe, RetryBackoff, SupervisedComponent,
+    ComponentLaunch, ComponentLifetime, ComponentProbe, FoundBinary, ReadinessProbe, RetryBackoff, SupervisedComponent,
+    greet,
 };
 use serde_json::json;
 
@@ -29,7 +28,7 @@ use super::dns::{self, COREDNS, DnsSettings};
 use super::flags::{self, KubernetesAddresses};
 use super::keys::is_certified;
 use super::kubelet::{KUBELET, WaitingKubelet};
-use super::{KubernetesHost, files, in_full};
+use super::{KubernetesHost, containerd, files, in_full};
 
 /// The component that routes the addresses of Services to Pods.
 pub(super) const KUBE_PROXY: &str = "kube-proxy";
@@ -117,6 +116,13 @@ impl PodComponents {
             return;
         };
         host.conditions.works(KUBELET);
+        if !self
+            .programs
+            .iter()
+            .any(|program| program.seen().name == containerd::CONTAINERD)
+        {
+            self.programs.extend(containerd::start(host));
+        }
         if !self.retry.is_due() {
             return;
         }
@@ -269,35 +275,22 @@ fn kubelet(host: &KubernetesHost, runtime: &Path) -> SupervisedComponent {
         format!("--hostname-override={}", place.name),
         format!("--node-ip={}", place.node),
     ];
+    arguments.extend(containerd::kubelet_flag(host));
     arguments.extend(declared.arguments);
+    let managed = containerd::programs(host);
     let (runtime, own, fencing) = (runtime.to_owned(), host.kubelet.clone(), host.fencing.clone());
     let find = move || {
         fencing.check_may_start()?;
         let greeted = greet(&runtime);
         greeted.map_err(|error| format!("no container runtime responds at {}: {error}", runtime.display()))?;
+        let imported = managed.as_deref().map_or(Ok(()), containerd::import_sandbox);
+        imported.map_err(|error| format!("cannot import the sandbox image: {error}"))?;
         own.find()
     };
     let reads = ["kubelet.json", "ca.crt"].map(|name| folder.join(name));
     let reads = reads.into_iter().chain([host.folder.join(DROP_INS)]);
     let reads = reads.chain(declared.reads).collect();
     start(host, KUBELET, arguments, reads, (KUBELET_HEALTH, "/healthz"), find)
-}
-
-/// Checks that a gRPC server answers: it begins with its HTTP/2 settings (RFC 9113 §3.4). To connect is not enough,
-/// because a server that hangs still accepts connections.
-fn greet(socket: &Path) -> io::Result<()> {
-    const GREETING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
-    let mut stream = UnixStream::connect(socket)?;
-    stream.set_read_timeout(Some(limits::COMPONENT_PROBE_TIMEOUT))?;
-    stream.set_write_timeout(Some(limits::COMPONENT_PROBE_TIMEOUT))?;
-    let exchanged = stream.write_all(GREETING).and_then(|()| stream.read_exact(&mut [0; 9]));
-    exchanged.map_err(|error| match error.kind() {
-        io::ErrorKind::WouldBlock => io::Error::new(
-            io::ErrorKind::TimedOut,
-            "it accepts connections but does not respond: restart it",
-        ),
-        _ => error,
-    })
 }
 
 fn kube_proxy(host: &KubernetesHost) -> SupervisedComponent {
@@ -344,11 +337,11 @@ fn start(
         folder: host.folder.clone(),
         log: host.folder.join(format!("{name}.log")),
         environment: &CONSISTENT_LISTS,
-        probe: ReadinessProbe {
+        probe: ComponentProbe::Http(ReadinessProbe {
             address: SocketAddr::from((Ipv4Addr::LOCALHOST, health)),
             path,
             tls: None,
-        },
+        }),
         see: host.see(name),
         address_from: None,
         address: None,
@@ -438,28 +431,5 @@ impl PodComponentFiles<'_> {
 
     fn put(&self, name: &str, text: &str) -> io::Result<()> {
         files::put(&self.folder.join(name), text)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::os::unix::net::UnixListener;
-
-    use super::*;
-
-    #[test]
-    fn the_check_of_a_silent_container_runtime_times_out() {
-        let folder = tempfile::tempdir().unwrap();
-        let socket = folder.path().join("s");
-        let listener = UnixListener::bind(&socket).unwrap();
-        let greeted = std::thread::spawn({
-            let socket = socket.clone();
-            move || greet(&socket)
-        });
-        let (mut stream, _) = listener.accept().unwrap();
-        stream.write_all(&[0, 0, 0, 4, 0, 0, 0, 0, 0]).unwrap();
-        greeted.join().unwrap().unwrap();
-        // Nobody accepts this one, as where the process was stopped.
-        assert_eq!(greet(&socket).unwrap_err().kind(), io::ErrorKind::TimedOut);
     }
 }

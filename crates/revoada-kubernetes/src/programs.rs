@@ -37,6 +37,11 @@ impl KubernetesMinorVersion {
         let minor = version.strip_prefix("1.")?.split(['.', '-', '+']).next()?;
         minor.parse().ok().map(Self)
     }
+
+    /// Returns the number after `1.`.
+    pub const fn number(self) -> u32 {
+        self.0
+    }
 }
 
 impl fmt::Display for KubernetesMinorVersion {
@@ -48,6 +53,8 @@ impl fmt::Display for KubernetesMinorVersion {
 /// Finds binaries, and decides which of them may run.
 pub(super) struct KubernetesBinaries {
     folder: Option<PathBuf>,
+    /// The node fills that folder itself.
+    is_managed: bool,
     /// The declared version, with which the cluster has started.
     declared: KubernetesMinorVersion,
     /// The version that all its API servers have reached.
@@ -77,7 +84,8 @@ pub struct ProgramLookup {
 
 /// Looks for the binaries that an API needs. Asks each for its version, which takes a moment.
 pub fn look_for_programs(face: &FaceSpec) -> ProgramLookup {
-    let Some(programs) = KubernetesBinaries::of(face) else {
+    // The nodes of a cluster with `managedPrograms` get the binaries from it.
+    let Some(programs) = KubernetesBinaries::of(face).filter(|_| !face.has_managed_programs()) else {
         return ProgramLookup::default();
     };
     let mut findings = Vec::new();
@@ -112,11 +120,21 @@ impl KubernetesBinaries {
         match face {
             FaceSpec::Kubernetes { version, programs, .. } => Some(Self {
                 folder: programs.as_ref().map(PathBuf::from),
+                is_managed: false,
                 declared: KubernetesMinorVersion::of(version)?,
                 reached: Mutex::new(KubernetesMinorVersion::of(version)?),
                 known: Mutex::default(),
             }),
             _ => None,
+        }
+    }
+
+    /// Makes it look in the folder that the node fills itself, if there is one.
+    pub fn or_managed_in(self, folder: Option<PathBuf>) -> Self {
+        Self {
+            is_managed: folder.is_some(),
+            folder: folder.or(self.folder),
+            ..self
         }
     }
 
@@ -184,15 +202,23 @@ impl KubernetesBinaries {
                 FindingCode::ProgramMissing,
                 PATH,
                 format!("{name} {} is not {place}", self.reached()),
-                "declare the folder of Kubernetes' binaries as face.programs, or add it to the search path of the \
-                 nodes",
+                match self.is_managed {
+                    true => "the node gets it from the cluster: see kubernetes-release in `revoada status`",
+                    false => {
+                        "declare the folder of Kubernetes' binaries as face.programs, or add it to the search path of \
+                         the nodes"
+                    }
+                },
             ));
         };
         let output = self.version_output(&file);
         let version = version_in(&output);
         if let Some(why) = against(version) {
             let found = format!("{} reports {output:?}, and {why}", file.display());
-            let remedy = "provide the other version, or for a new cluster declare this one as face.version";
+            let remedy = match self.is_managed {
+                true => "the upgrade continues by itself: see `revoada kubernetes status`",
+                false => "provide the other version, or for a new cluster declare this one as face.version",
+            };
             return Err(DeclarationFinding::new(
                 FindingCode::ProgramVersion,
                 PATH,

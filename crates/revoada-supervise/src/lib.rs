@@ -27,6 +27,6 @@ mod retry;
 pub use binary::{FindBinary, FoundBinary};
 pub use detached::stop_detached;
 pub use log_reader::{LogPart, LogPosition, log_begin, log_part};
-pub use probe::ReadinessProbe;
+pub use probe::{ComponentProbe, ReadinessProbe, greet};
 pub use program::{ComponentLaunch, ComponentLifetime, ProcessObserver, SupervisedComponent};
 pub use retry::RetryBackoff;

@@ -1,6 +1,9 @@
-//! Readiness probes over HTTP, as upstream's components answer them.
+//! Readiness probes over HTTP, as upstream's components answer them, and on the socket of a container runtime.
 
+use std::io::{self, Read as _, Write as _};
 use std::net::SocketAddr;
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -8,8 +11,8 @@ use http_body_util::Empty;
 use hyper::header::HOST;
 use hyper::{Request, StatusCode};
 use revoada_core::limits;
-use revoada_net::handshake;
 use revoada_net::http_client::exchange;
+use revoada_net::{handshake, task};
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
@@ -22,6 +25,56 @@ pub(crate) enum ProbeFailure {
     Silent,
     /// The reason, for people.
     Because(String),
+}
+
+/// The way in which a component shows that it is ready.
+#[derive(Clone)]
+pub enum ComponentProbe {
+    /// It answers a request.
+    Http(ReadinessProbe),
+    /// It speaks HTTP/2 on this Unix socket.
+    Grpc(PathBuf),
+}
+
+impl ComponentProbe {
+    /// Returns the address of the component, if it has one.
+    pub(crate) const fn address(&self) -> Option<SocketAddr> {
+        match self {
+            Self::Http(probe) => Some(probe.address),
+            Self::Grpc(_) => None,
+        }
+    }
+
+    /// Asks once.
+    pub(crate) async fn ask(&self) -> Result<(), ProbeFailure> {
+        let socket = match self {
+            Self::Http(probe) => return probe.ask().await,
+            Self::Grpc(socket) => socket.clone(),
+        };
+        task::blocking(move || greet(&socket))
+            .await
+            .map_err(|error| match error.kind() {
+                io::ErrorKind::TimedOut => ProbeFailure::Silent,
+                _ => ProbeFailure::Because(format!("it does not answer: {error}")),
+            })
+    }
+}
+
+/// Checks that a gRPC server answers: it begins with its HTTP/2 settings (RFC 9113 §3.4). To connect is not enough,
+/// because a server that hangs still accepts connections. Blocks for a moment.
+pub fn greet(socket: &Path) -> io::Result<()> {
+    const GREETING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+    let mut stream = UnixStream::connect(socket)?;
+    stream.set_read_timeout(Some(limits::COMPONENT_PROBE_TIMEOUT))?;
+    stream.set_write_timeout(Some(limits::COMPONENT_PROBE_TIMEOUT))?;
+    let exchanged = stream.write_all(GREETING).and_then(|()| stream.read_exact(&mut [0; 9]));
+    exchanged.map_err(|error| match error.kind() {
+        io::ErrorKind::WouldBlock => io::Error::new(
+            io::ErrorKind::TimedOut,
+            "it accepts connections but does not respond: restart it",
+        ),
+        _ => error,
+    })
 }
 
 /// The readiness endpoint of a component.
@@ -91,6 +144,22 @@ fn failure_summary(status: StatusCode, text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_check_of_a_silent_container_runtime_times_out() {
+        let folder = tempfile::tempdir().unwrap();
+        let socket = folder.path().join("s");
+        let listener = std::os::unix::net::UnixListener::bind(&socket).unwrap();
+        let greeted = std::thread::spawn({
+            let socket = socket.clone();
+            move || greet(&socket)
+        });
+        let (mut stream, _) = listener.accept().unwrap();
+        stream.write_all(&[0, 0, 0, 4, 0, 0, 0, 0, 0]).unwrap();
+        greeted.join().unwrap().unwrap();
+        // Nobody accepts this one, as where the process was stopped.
+        assert_eq!(greet(&socket).unwrap_err().kind(), io::ErrorKind::TimedOut);
+    }
 
     #[test]
     fn a_probe_failure_names_the_failed_checks() {

@@ -28,7 +28,7 @@ use super::fingerprint::fingerprint;
 use super::log::RotatedLog;
 use super::port_holder::stranger_at;
 use super::probe::ProbeFailure;
-use super::{ReadinessProbe, RetryBackoff, process};
+use super::{ComponentProbe, RetryBackoff, process};
 
 /// Number of bytes of a component's output to read at a time.
 const CHUNK: usize = 16 * 1024;
@@ -50,7 +50,7 @@ pub struct ComponentLaunch {
     /// Environment variables of a component that outlives the node, besides `HOME` and `PATH`.
     pub environment: &'static [(&'static str, &'static str)],
     /// Its readiness endpoint.
-    pub probe: ReadinessProbe,
+    pub probe: ComponentProbe,
     /// The command that shows its log to an operator.
     pub see: String,
     /// Configuration key of the probed address, if an operator can set another one.
@@ -383,9 +383,9 @@ impl ComponentSupervisor {
 
     /// Explains an unexpected exit: another process has its port, or else its last line gives the reason.
     async fn why_it_ended(&self, how: &str, last_line: &str) -> String {
-        let address = self.launch.probe.address;
-        let holder = tokio::task::spawn_blocking(move || port_owner(address)).await;
-        if let Ok(Some(holder)) = holder {
+        if let Some(address) = self.launch.probe.address()
+            && let Ok(Some(holder)) = tokio::task::spawn_blocking(move || port_owner(address)).await
+        {
             let other = self
                 .launch
                 .address_from
@@ -464,7 +464,9 @@ impl ComponentSupervisor {
 
     /// Checks that no other process answers its probes.
     async fn check_listener(&self, process: Option<Pid>) -> Result<(), ProbeFailure> {
-        let address = self.launch.probe.address;
+        let Some(address) = self.launch.probe.address() else {
+            return Ok(());
+        };
         match task::blocking(move || stranger_at(address, process?.as_raw_pid())).await {
             Some(stranger) => Err(ProbeFailure::Because(format!(
                 "{stranger} answers at {address}: stop that"
@@ -596,11 +598,11 @@ mod tests {
             folder: folder.to_owned(),
             log: folder.join("program.log"),
             environment: &[],
-            probe: ReadinessProbe {
+            probe: ComponentProbe::Http(crate::ReadinessProbe {
                 address,
                 path: "/readyz",
                 tls,
-            },
+            }),
             see: "look".to_owned(),
             address_from: Some("a.port"),
             address: None,

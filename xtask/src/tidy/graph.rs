@@ -31,6 +31,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ),
     ("revoada-net", &[]),
     ("revoada-volumes", &[]),
+    ("revoada-kubernetes-release", &["revoada-net"]),
     ("revoada-restic", &["revoada-net", "revoada-core"]),
     ("revoada-supervise", &["revoada-net", "revoada-core"]),
     (
@@ -70,6 +71,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "revoada-kubernetes",
         &[
+            "revoada-kubernetes-release",
             "revoada-node",
             "revoada-supervise",
             "revoada-mesh",
@@ -208,6 +210,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "revoada",
         &[
+            "revoada-kubernetes-release",
             "revoada-ingress",
             "revoada-certificates",
             "revoada-routes",

@@ -141,7 +141,11 @@ impl GarbageCollector {
         };
         for page in plan.deletions.chunks(RECORDS_PAGE) {
             let mut change = fenced();
-            for key in [keys::rescue(), keys::side(keys::ROLLOUT)] {
+            for key in keys::KEEPERS
+                .map(|(name, _)| keys::side(name))
+                .into_iter()
+                .chain([keys::rescue()])
+            {
                 let revision = view.get(&key).map_or(0, |version| version.mod_revision);
                 change.expect(key, revision);
             }

@@ -28,9 +28,9 @@ pub(super) enum SharedName {
     Refused,
 }
 
-/// The part of the side record `rollout` that keeps files.
+/// The part of a side record that keeps files.
 #[derive(Default, Deserialize)]
-pub(super) struct RolloutKeeps {
+pub(super) struct KeptFiles {
     #[serde(default)]
     pub keeps: Vec<ContentAddress>,
 }
@@ -143,11 +143,13 @@ impl ContentService {
 
     /// Removes a file, pinned or not. Its blob stays for the retention.
     pub(super) async fn remove_file(&self, address: ContentAddress) -> Result<(), ContentError> {
-        let rollout = self.record(keys::ROLLOUT).await?;
-        let rollout = rollout.and_then(|record| serde_json::from_slice::<RolloutKeeps>(&record.value).ok());
-        if rollout.is_some_and(|rollout| rollout.keeps.contains(&address)) {
-            let message = format!("the file {address} is kept, because `revoada upgrade --to` needs it");
-            return Err(ContentError::new(ErrorKind::Conflict, message));
+        for (name, reason) in keys::KEEPERS {
+            let record = self.record(name).await?;
+            let kept = record.and_then(|record| serde_json::from_slice::<KeptFiles>(&record.value).ok());
+            if kept.is_some_and(|kept| kept.keeps.contains(&address)) {
+                let message = format!("the file {address} is kept, because {reason}");
+                return Err(ContentError::new(ErrorKind::Conflict, message));
+            }
         }
         match self.delete_record(keys::file(address)).await? {
             true => Ok(()),

@@ -17,8 +17,16 @@ use revoada_core::keyspace::space;
 
 use crate::{ContentAddress, ImageDigest};
 
-/// The side record whose `keeps` are not deleted.
-pub const ROLLOUT: &str = "rollout";
+/// The name of the record of a cluster's Kubernetes. The files in its list `keeps` are neither collected nor removed.
+pub const KUBERNETES_RELEASE_RECORD: &str = "kubernetes-release";
+/// The side records whose `keeps` are not deleted, each with the reason.
+pub const KEEPERS: [(&str, &str); 2] = [
+    ("rollout", "`revoada upgrade --to` needs it"),
+    (
+        KUBERNETES_RELEASE_RECORD,
+        "the cluster's Kubernetes needs it until an administrator replaces it with `revoada kubernetes upgrade`",
+    ),
+];
 
 pub fn of(rest: &str) -> Bytes {
     [space::CONTENT, rest.as_bytes()].concat().into()

@@ -76,6 +76,7 @@ impl RoutePermission {
             (true, "history" | "events" | "chain", ..) => last_known(NODES),
             (true, "network", "check", "") => last_known(NODES),
             (true, "declaration" | "rollout", ..) => confirmed(Get, CLUSTERS),
+            (true, "kubernetes", "release", "") => confirmed(Get, CLUSTERS),
             (true, "snapshot", ..) => confirmed(Get, SNAPSHOTS),
             (true, "audit", ..) => confirmed(Get, AUDIT_LOGS),
             (true, "certs", ..) | (true, "kubernetes", "certs", _) => confirmed(Get, CERTIFICATES),

@@ -141,6 +141,7 @@ impl AuditedRequest {
             (_, "nodes", name, _) => (Always, node_verb.unwrap_or(plain), "Node", name),
             (_, "kubernetes", "nodes", name) if fourth == "empty" => (Always, "evict-pods", "Node", name),
             (_, "kubernetes", "nodes", name) if fourth == "open" => (Always, "uncordon", "Node", name),
+            (_, "kubernetes", "release", _) => (Always, "upgrade", "Kubernetes", ""),
             (_, "kubernetes", "certs", _) => (Always, "rotate", "Certificates", "kubernetes"),
             (_, "certs", name, _) => (Always, "rotate", "Certificates", name),
             (_, "join-permits", "", _) => (Always, "create", "JoinToken", ""),

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use revoada_core::declaration::{FaceKind, UpstreamRegistry};
+use revoada_net::task;
 use revoada_node::SubsystemContext;
 
 use crate::config::NodeConfig;
@@ -21,6 +22,8 @@ const SOCKET_POLL_INTERVAL: Duration = Duration::from_secs(2);
 #[derive(Clone)]
 pub(super) struct KubeletRuntime {
     socket: PathBuf,
+    /// The folder that stands for `/` in the settings of the node's own containerd; none for that of the machine.
+    own_root: Option<PathBuf>,
     upstreams: Vec<UpstreamRegistry>,
 }
 
@@ -30,14 +33,23 @@ impl KubeletRuntime {
         let declaration = node.cluster_file.declaration();
         let has_own_machine = !node.member.address().get().ip().is_loopback();
         let configured = config.kubernetes.as_ref().and_then(|own| own.runtime.clone());
+        let is_own = declaration.face().spec.has_managed_programs() && configured.is_none();
         (declaration.face().kind() == FaceKind::Kubernetes && has_own_machine).then(|| Self {
             socket: configured.unwrap_or_else(|| USUAL_SOCKET.into()),
+            own_root: is_own.then(|| node.folder.join("kubernetes")),
             upstreams: declaration.strategy().content.upstream_registries(),
         })
     }
 
     /// Writes its files as soon as it runs.
     pub async fn configure(self, port: u16) {
+        if let Some(root) = self.own_root.clone() {
+            let written = task::blocking(move || keep_for_containerd(&root, port, &self.upstreams)).await;
+            if let Err(error) = written {
+                tracing::warn!(%error, "cannot write the mirrors of the node's containerd, so Pods do not use them");
+            }
+            return;
+        }
         while !tokio::fs::try_exists(&self.socket).await.unwrap_or(false) {
             tokio::time::sleep(SOCKET_POLL_INTERVAL).await;
         }

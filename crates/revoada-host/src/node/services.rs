@@ -291,6 +291,8 @@ fn host_context<'a>(
         components: working.components.clone(),
         etcd: etcd.map(|etcd| etcd.handler.clone()),
         gateway: Default::default(),
+        #[cfg(feature = "kubernetes")]
+        release: None,
         #[cfg(feature = "jobs")]
         tags: None,
         #[cfg(feature = "jobs")]

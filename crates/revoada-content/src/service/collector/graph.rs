@@ -6,7 +6,7 @@ use bytes::Bytes;
 use revoada_core::keyspace::{KeyEntry, KeyRange, KeyspaceView, RangeQuery};
 
 use super::plan::{GraphRecord, RecordNeed};
-use crate::service::files::RolloutKeeps;
+use crate::service::files::KeptFiles;
 use crate::service::images::parts_of;
 use crate::service::keys;
 use crate::service::reader::read_view;
@@ -45,7 +45,9 @@ impl RecordGraph {
             };
             graph.need(&key);
         }
-        graph.add_rollout(view);
+        for (record, _) in keys::KEEPERS {
+            graph.add_kept(view, record);
+        }
         Ok(graph)
     }
 
@@ -138,11 +140,11 @@ impl RecordGraph {
         }
     }
 
-    fn add_rollout(&mut self, view: &KeyspaceView) {
-        let Some(stored) = view.get(&keys::side(keys::ROLLOUT)) else {
+    fn add_kept(&mut self, view: &KeyspaceView, record: &str) {
+        let Some(stored) = view.get(&keys::side(record)) else {
             return;
         };
-        let Ok(RolloutKeeps { keeps }) = serde_json::from_slice(&stored.value) else {
+        let Ok(KeptFiles { keeps }) = serde_json::from_slice(&stored.value) else {
             // It may keep any blob or file.
             let images = keys::of("link/");
             let end = self.entries.partition_point(|entry| entry.key < images);

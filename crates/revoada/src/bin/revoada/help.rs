@@ -33,7 +33,7 @@ const GROUPS: [CommandGroup; 8] = [
     CommandGroup {
         title: "Servers",
         common: "init join-token join drain restore remove leave upgrade",
-        rare: "admit trust promote demote quarantine recover install key cluster-file node etcd",
+        rare: "kubernetes admit trust promote demote quarantine recover install key cluster-file node etcd",
     },
     CommandGroup {
         title: "State of the cluster",

@@ -1,7 +1,7 @@
 //! Machines that run containers, each with its own network, files and power switch; `machine.sh` says how.
 
 use std::fs;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::os::fd::AsFd as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
@@ -55,6 +55,17 @@ impl Machines {
 
     /// Boots so many, each with a container runtime that has the images `pause` and `localhost/bb:1`, a busybox.
     pub fn boot(peers: &Path, count: usize) -> Self {
+        let mut machines = Self::boot_bare(peers, 0);
+        for machine in 0..count {
+            machines.runtimes.push(None);
+            machines.start(machine);
+        }
+        machines.import_image("busybox");
+        machines
+    }
+
+    /// Boots so many without a container runtime.
+    pub fn boot_bare(peers: &Path, count: usize) -> Self {
         let folder = (0..).map(|turn| format!("{HOME}/k{:03}{turn}", std::process::id() % 1_000));
         let folder = folder.map(PathBuf::from).find(|folder| fs::create_dir(folder).is_ok());
         let mut machines = Self {
@@ -65,9 +76,8 @@ impl Machines {
         machines.script(&["net", machines.path()]);
         for machine in 0..count {
             machines.runtimes.push(None);
-            machines.start(machine);
+            machines.script(&["up", machines.path(), &name(machine), &machine.to_string()]);
         }
-        machines.import_image("busybox");
         machines
     }
 
@@ -187,11 +197,20 @@ pub struct Network(PathBuf);
 impl Network {
     /// A connection from the machine.
     pub fn connect(&self, address: SocketAddr) -> io::Result<TcpStream> {
+        self.open(move || TcpStream::connect(address))
+    }
+
+    /// A listener on the machine.
+    pub fn listen(&self, address: SocketAddr) -> io::Result<TcpListener> {
+        self.open(move || TcpListener::bind(address))
+    }
+
+    fn open<T: Send + 'static>(&self, socket: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
         let namespace = fs::File::open(&self.0)?;
         // A socket belongs to the network in which its thread was when it was made.
         let connecting = thread::spawn(move || {
             move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?;
-            TcpStream::connect(address)
+            socket()
         });
         connecting.join().unwrap()
     }
@@ -202,8 +221,11 @@ impl Drop for Machines {
         let script = |words: &[&str]| drop(Command::new("bash").arg(SCRIPT).args(words).output());
         for (machine, runtime) in self.runtimes.iter_mut().enumerate() {
             let (folder, name) = (self.folder.to_str().unwrap(), name(machine));
-            if let Some(runtime) = runtime.take() {
+            // A machine that is off has no network.
+            if Path::new(&format!("/run/netns/{}-{name}", &folder[HOME.len() + 1..])).exists() {
                 script(&["off", folder, &name]);
+            }
+            if let Some(runtime) = runtime.take() {
                 end(runtime);
             }
             script(&["rm", folder, &name]);

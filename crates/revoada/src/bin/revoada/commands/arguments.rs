@@ -250,6 +250,8 @@ Examples:
     Chain(commands::chain::ChainArguments),
     /// Upgrades the nodes to another version
     Upgrade(commands::upgrade::UpgradeArguments),
+    /// Upgrades Kubernetes, and shows its files
+    Kubernetes(commands::kubernetes::KubernetesArguments),
     /// Recovers a cluster that has permanently lost its quorum
     Recover(commands::recover::RecoverArguments),
 
@@ -298,6 +300,7 @@ impl CliCommand {
             | Self::Restore(_)
             | Self::Recover(_)
             | Self::Upgrade(_)
+            | Self::Kubernetes(_)
             | Self::Snapshot(_)
             | Self::Backup(_)
             | Self::Login(_)

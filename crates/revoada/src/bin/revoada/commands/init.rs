@@ -18,6 +18,7 @@ use serde_json::json;
 
 use super::cluster_file::digest_of_token_file;
 use super::job::environment::{self, NomadEnvironment, WithNomadEnvironment};
+use super::kubernetes::setup::{self, SourceArguments};
 use super::{check, declaration_file, declare, init_components, up};
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
@@ -152,6 +153,7 @@ pub fn move_listener(config: &mut NodeConfig, listen: SocketAddr) {
 Examples:
   revoada init lab --api jobs                   as root, on the first machine
   revoada init lab --api jobs --node-name attic
+  revoada init lab --api kubernetes --download       installs Kubernetes too
   revoada --dir ./one init lab --listen 127.0.0.1:7100        to try it
   revoada init lab --print > cluster.yaml       a declaration to edit
   revoada init --declaration cluster.yaml       uses the edited file
@@ -177,9 +179,18 @@ pub struct InitArguments {
     pub print: bool,
     #[command(flatten)]
     pub machine: MachineArguments,
+    #[command(flatten)]
+    pub programs: SourceArguments,
 }
 
 pub async fn run(context: &CommandContext, arguments: &InitArguments) -> CommandOutcome {
+    match arguments.programs.is_given() {
+        true => setup::until_interrupted(create(context, arguments)).await,
+        false => create(context, arguments).await,
+    }
+}
+
+async fn create(context: &CommandContext, arguments: &InitArguments) -> CommandOutcome {
     if arguments.print {
         let declaration = declaration(arguments)?;
         let text = match declare::printed_format(context)? {
@@ -234,6 +245,8 @@ pub async fn run(context: &CommandContext, arguments: &InitArguments) -> Command
         config.jobs.get_or_insert_default().listen = ports::choose(folders.data(), 1, &taken)?.pop();
     }
     ports::check_machine(&config)?;
+    let (declaration, programs) =
+        setup::gather(declaration, &arguments.programs, arguments.declaration.is_some()).await?;
     folders.create()?;
     adopt_token(&folders)?;
     let key = load_or_create(&folders.key(), random_bytes)
@@ -250,6 +263,9 @@ pub async fn run(context: &CommandContext, arguments: &InitArguments) -> Command
     let boots = folders.start().await?;
     if !folders.is_seen(name).await? {
         note("the node is not the leader yet: `revoada status` shows when it is");
+    }
+    if let Some(programs) = programs {
+        setup::store(context, &folders, name, programs).await?;
     }
     let cluster = cluster_file.declaration().name();
     note_reboots(&folders, boots);
@@ -311,7 +327,8 @@ pub fn note_reboots(folders: &MachineFolders, boots: bool) {
 
 fn declaration(arguments: &InitArguments) -> Result<ClusterDeclaration, CliError> {
     if let Some(file) = &arguments.declaration {
-        return declaration_file::with_services(declaration_file::accept(check::read(file)?)?, None);
+        let declaration = declaration_file::with_services(declaration_file::accept(check::read(file)?)?, None)?;
+        return setup::declare(declaration, &arguments.programs, true);
     }
     let mut draft = prescribed_for(TOPOLOGY, usize::from(u8::MAX))
         .map_err(|error| CliError::because(error.kind(), "the cluster cannot be created", &error))?;
@@ -319,5 +336,6 @@ fn declaration(arguments: &InitArguments) -> Result<ClusterDeclaration, CliError
     if let Some(api) = &arguments.api {
         up::set_api(&mut draft, api)?;
     }
-    declaration_file::with_services(declaration_file::validate(draft)?, None)
+    let declaration = declaration_file::with_services(declaration_file::validate(draft)?, None)?;
+    setup::declare(declaration, &arguments.programs, false)
 }

@@ -20,6 +20,7 @@ use revoada_net::random::random_bytes;
 use serde_json::json;
 
 use super::init::{MachineArguments, NODE_PORT, move_listener, note_reboots};
+use super::kubernetes::setup;
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::local::machine::{MachineFolders, NodeRemains, remove};
@@ -183,6 +184,15 @@ pub async fn run(context: &CommandContext, arguments: &JoinArguments) -> Command
             "`revoada status` shows when they can. Where machines are in several networks, `revoada join --advertise \
              IP:PORT` sets the address at which the others reach this one",
         ));
+    }
+    if cluster_of(joined.genesis.as_bytes())?
+        .declaration()
+        .face()
+        .spec
+        .has_managed_programs()
+        && joined.untrusted.is_none()
+    {
+        setup::receive(context, &folders, &joined.name).await;
     }
     print_result(context, &folders, &cluster, &joined.name)
 }

@@ -43,6 +43,7 @@ pub mod join_token;
 pub mod key;
 mod kinds;
 pub mod kubeconfig;
+pub mod kubernetes;
 pub mod leave;
 pub mod list;
 pub mod login;
@@ -140,6 +141,7 @@ pub async fn run(context: &CommandContext, command: CliCommand) -> CommandOutcom
         CliCommand::Top(arguments) => Box::pin(async move { top::run(context, &arguments).await }),
         CliCommand::Ui(arguments) => Box::pin(ui::run(context, arguments)),
         CliCommand::Kubeconfig(arguments) => Box::pin(async move { kubeconfig::run(context, &arguments).await }),
+        CliCommand::Kubernetes(arguments) => Box::pin(kubernetes::run(context, arguments)),
         CliCommand::Certs(arguments) => Box::pin(async move { certs::run(context, &arguments).await }),
         CliCommand::Promote(of) => Box::pin(async move { role_request::run(context, RoleRequest::Promote, &of).await }),
         CliCommand::Demote(of) => Box::pin(async move { role_request::run(context, RoleRequest::Demote, &of).await }),
