@@ -4,6 +4,7 @@
 //! be repeated. Images, and the files of Pods in the kubelet's folder, stay.
 
 mod network;
+mod runtime;
 
 use std::fs;
 use std::io;
@@ -67,6 +68,10 @@ pub async fn clean_up_machine(node_folder: &Path, node: Option<NodeId>) -> Resul
     // Pods use these two until they have stopped.
     stop(KUBE_PROXY, &folder).await?;
     stop(COREDNS, &folder).await?;
+    runtime::remove(&folder).await.map_err(|source| MachineCleanupError {
+        what: "the node's containerd".to_owned(),
+        source,
+    })?;
     let network = network::LeftNetwork::read(&folder, &settings(&folder, "kube-proxy.json"));
     warnings.extend(network.remove(has_other_kubelet).await);
     Ok(warnings)
