@@ -230,7 +230,8 @@ shop_db  node-2  -          node removed  never                 -
         };
         let expected = "\
 NAME  NODE  SIZE                STATUS    LAST BACKUP  USERS  COPIES
-db    a     1.0 MiB of 1.0 GiB  degraded  never        -      a (in sync), b (resyncing 40%)
+db    a     1.0 MiB of 1.0 GiB  degraded  never        -      a (in sync), b
+                                                              (resyncing 40%)
 ";
         assert_eq!(table(&[volume], false).render(OutputDevice::PLAIN), expected);
     }
