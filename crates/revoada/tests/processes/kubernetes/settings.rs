@@ -177,8 +177,7 @@ async fn the_components_have_their_settings(world: &World, api: &Api) {
             (pods == "77").then_some(()).ok_or(pods.to_string())
         })
         .await;
-        let script =
-            r#"cat "/proc/$(cat "$0/kubernetes/kubelet.pid")/cmdline" "$0/kubernetes/machine/kube-proxy.json""#;
+        let script = r#"cat "/proc/$(cut -d' ' -f1 "$0/kubernetes/kubelet.pid")/cmdline" "$0/kubernetes/machine/kube-proxy.json""#;
         let folder = node.config.folder.to_str().unwrap();
         let given = world.machines.run(machine, &["sh", "-c", script, folder]);
         assert!(
