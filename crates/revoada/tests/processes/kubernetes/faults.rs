@@ -38,7 +38,7 @@ fn install(machines: &Machines, machine: usize) {
         echo \"$1\" >/opt/bin/systemctl; chmod +x /opt/bin/systemctl; echo '# mine' >{DROP_INS}/override.conf"
     );
     let program = program();
-    machines.run(machine, &["sh", "-c", &script, program.to_str().unwrap(), SYSTEMCTL]);
+    machines.run(machine, &["sh", "-c", &script, &program, SYSTEMCTL]);
 }
 
 /// Waits until `health` on the first machine passes, and has a warning of this name with this text, or none.
