@@ -23,6 +23,7 @@ mod services;
 mod settings;
 mod traffic;
 mod users;
+mod volumes;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
