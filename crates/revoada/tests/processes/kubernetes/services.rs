@@ -12,7 +12,7 @@ use super::PATIENCE;
 use super::face::declared;
 use super::machines::{World, ready_nodes};
 use crate::pages::shown_commands;
-use crate::support::{Machines, not_run, peer, program, until};
+use crate::support::{Machines, not_run, peer, program, steady, until};
 
 const NODES: usize = 3;
 /// Stands for the client where a machine is named.
@@ -39,6 +39,7 @@ struct ServicesWorld {
 impl ServicesWorld {
     async fn boot(peers: &Path, programs: &Path, kubectl: &Path) -> Self {
         let world = World::boot_as(peers, "quorum-3m", NODES, |draft| {
+            steady(draft);
             let mut spec = declared(programs);
             spec.kubernetes_options_mut().unwrap().services = KubernetesServices::ALL;
             draft.face = FabricFace::new(spec);
