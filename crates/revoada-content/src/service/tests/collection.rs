@@ -87,6 +87,22 @@ async fn a_writer_between_the_plan_and_its_deletions_keeps_what_it_refers_to() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_file_of_the_kubernetes_release_expires_only_after_another_release_has_replaced_it() {
+    let mut node = NodeUnderTest::start(RETENTION).await;
+    let (service, file) = (node.service.clone(), node.commit("kubelet").await);
+    service.add_file(file, None, false).await.unwrap();
+    for (keeps, expected) in [(vec![file.address], Some(file)), (Vec::new(), None)] {
+        let former = service.record(crate::KUBERNETES_RELEASE_RECORD).await.unwrap();
+        let record = Some(serde_json::json!({ "keeps": keeps }).to_string().into());
+        let revision = former.map_or(0, |former| former.revision);
+        let replaced = service.replace_record(crate::KUBERNETES_RELEASE_RECORD, revision, record);
+        assert!(replaced.await.unwrap());
+        node.pass(ENOUGH).await;
+        assert_eq!(service.file(file.address).await.unwrap(), expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_mirrored_tag_stays_while_work_needs_it_or_may_need_it() {
     let mut node = NodeUnderTest::start(RETENTION).await;
     let mut manifest = node.manifest("image", &[]).await;
