@@ -14,7 +14,7 @@ use super::face::declared;
 use super::machines::{World, ready_nodes};
 use super::{PATIENCE, controllers_serve};
 use crate::pages::shown_commands;
-use crate::support::{Machines, not_run, peer, program, until};
+use crate::support::{Machines, not_run, peer, program, steady, until};
 
 const MACHINES: usize = 3;
 const CLAIMS: &str = "/api/v1/namespaces/default/persistentvolumeclaims";
@@ -25,6 +25,7 @@ const COUNTS_STARTS: &str = "echo start >>/v/starts && sync /v/starts /v && echo
 
 async fn boot(peers: &Path) -> World {
     let world = World::boot_as(peers, "quorum-3m", MACHINES, |draft| {
+        steady(draft);
         let mut spec = declared(peers);
         spec.kubernetes_options_mut().unwrap().services.volumes = Some(true);
         draft.face = FabricFace::new(spec);
@@ -199,7 +200,8 @@ async fn a_local_volume_keeps_its_data(world: &World, api: &Api) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long: needs REVOADA_PEERS, mkfs.ext4"]
 async fn claims_get_volumes_that_follow_their_pods() {
-    let found = Machines::peers().and_then(|peers| Ok((peers, peer("kubectl-1.34", "kubernetes-clients")?)));
+    let kubectl = || peer("kubectl-1.36", "kubernetes-clients").or_else(|_| peer("kubectl-1.34", "kubernetes-clients"));
+    let found = Machines::peers().and_then(|peers| Ok((peers, kubectl()?)));
     let (peers, kubectl) = match found {
         Ok(found) => found,
         Err(missing) => return not_run("volumes in Kubernetes", &missing),
