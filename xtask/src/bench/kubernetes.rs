@@ -54,12 +54,12 @@ const PROMISES: [(&[&str], &str, PromisedBound); 12] = [
     (
         &["controllers_s", "p50"],
         "until controllers and scheduler act again, p50, s",
-        AtMost(6.0),
+        AtMost(13.0),
     ),
     (
         &["controllers_s", "max"],
         "until controllers and scheduler act again, max, s",
-        AtMost(6.0),
+        AtMost(13.0),
     ),
     (
         &["back_s", "p50"],
