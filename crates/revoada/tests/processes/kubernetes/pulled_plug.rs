@@ -17,7 +17,7 @@ use super::api::Api;
 use super::face::declared;
 use super::machines::{World, ready_nodes};
 use super::namespace;
-use crate::support::{Machines, missing, not_run, program, until};
+use crate::support::{Machines, missing, not_run, program, steady, until};
 
 const MACHINES: usize = 3;
 const FLOATING_ADDRESS: &str = "10.99.0.100";
@@ -173,6 +173,7 @@ async fn every_acknowledged_row_returns_after_each_of_three_machines_lost_power(
         Err(missing) => return not_run("PostgreSQL in Kubernetes under power losses", &missing),
     };
     let mut world = World::boot_as(&peers, "quorum-3m", MACHINES, |draft| {
+        steady(draft);
         let mut spec = declared(&peers);
         spec.kubernetes_options_mut().unwrap().services = KubernetesServices::ALL;
         draft.face = FabricFace::new(spec);
