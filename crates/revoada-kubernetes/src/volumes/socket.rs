@@ -33,8 +33,9 @@ use crate::{KubernetesHost, in_full, machine};
 /// The `@` matters. The kubelet's registration sends the escaped path as the authority of its requests, and hyper accepts
 /// escapes only in the part before an `@` (RFC 3986 §3.2.1).
 pub(crate) const SOCKET: &str = "/var/lib/kubelet/plugins_registry/csi@volumes.revoada.dev.sock";
-/// Name of the condition that reports that the kubelet cannot use the socket.
+/// Names of the conditions that report that the socket is not open, and that the kubelet has not accepted it.
 const CONDITION: &str = "volume-socket";
+const REGISTRATION: &str = "volume-driver";
 /// The kubelet opens a connection for each call.
 const CONNECTIONS_MAX: usize = 512;
 /// Interval at which a node checks if volumes were ever switched on, while they are off.
@@ -142,13 +143,17 @@ async fn answer(host: &KubernetesHost, store: &dyn VolumeStore, call: Request<In
     }
 }
 
-/// The kubelet tries again after a failure, which is usual while its Node object does not exist yet.
+/// A registration fails if the kubelet has no certificate or no Node object yet. It tries again only for a new socket, so
+/// this one is deleted, and [`serve`] opens the next.
 fn note_registration(host: &KubernetesHost, status: &RegistrationStatus) {
     if status.plugin_registered {
-        host.conditions.works(CONDITION);
-    } else {
-        let why = format!("the kubelet cannot register the driver of volumes: {}", status.error);
-        host.conditions.fails_if_lasting(CONDITION, &why);
+        host.conditions.works(REGISTRATION);
+        return;
+    }
+    let why = format!("the kubelet cannot register the driver of volumes: {}", status.error);
+    host.conditions.fails_if_lasting(REGISTRATION, &why);
+    if let Err(error) = std::fs::remove_file(SOCKET) {
+        tracing::debug!(%error, "cannot delete the CSI socket");
     }
 }
 
