@@ -20,6 +20,7 @@ use revoada_supervise::guard::{GuardLink, GuardedNodeFiles};
 use serde_json::{Value, json};
 
 use super::api::{KubernetesClient, KubernetesClientError, is_ready};
+use super::health::FENCE;
 use super::keys::NODES;
 use super::{KubernetesHost, in_full, keeper};
 
@@ -33,8 +34,6 @@ const SESSION: &str = "revoada.dev/fence-session";
 /// session follows.
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 const OURS: &str = "revoada-";
-/// Name of the component that `status` lists for a fenced machine.
-const FENCE: &str = "fence";
 /// Folder of the guards' leases. It is in memory, and empty after a boot.
 pub(super) const RUN: &str = "/run/revoada";
 /// Number of times that a Node object is read again after somebody else has changed it.

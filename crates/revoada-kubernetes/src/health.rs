@@ -50,9 +50,14 @@ impl ComponentApi for KubernetesApiHealth {
     }
 }
 
+/// Name of the component that `status` lists for a fenced machine.
+pub(super) const FENCE: &str = "fence";
+
 /// Returns true if a component is ready and could be restarted, or is not used on its node.
 fn is_well(seen: &ProgramSeen) -> bool {
-    let is_ready = seen.state == ProgramState::Ready && (seen.detail.is_empty() || seen.is_outdated());
+    // The detail of a working fence only explains it.
+    let has_no_problem = seen.detail.is_empty() || seen.is_outdated() || seen.name == FENCE;
+    let is_ready = seen.state == ProgramState::Ready && has_no_problem;
     is_ready || seen.state == ProgramState::Unused
 }
 
