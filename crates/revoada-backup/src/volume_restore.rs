@@ -28,10 +28,9 @@ pub(crate) struct PlannedVolume<'a> {
 /// Returns the nodes that can get a restored volume, by name. An untrusted node never gets the repository's credentials.
 pub(crate) fn possible_nodes(state: &WorkState) -> Vec<&WorkNode> {
     let has_engine = |node: &WorkNode| {
-        node.fingerprint
-            .drivers
-            .get("docker")
-            .is_some_and(|engine| engine.healthy)
+        let drivers = &node.fingerprint.drivers;
+        // Only a node beside Kubernetes has no driver at all. Its volumes are plain folders.
+        drivers.is_empty() || drivers.get("docker").is_some_and(|engine| engine.healthy)
     };
     let nodes = state.all::<WorkNode>().map(Arc::as_ref);
     let mut nodes: Vec<_> = nodes
