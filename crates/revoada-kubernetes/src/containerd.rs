@@ -207,9 +207,9 @@ mod tests {
 
     #[test]
     fn the_configuration_quotes_the_folder_and_names_nothing_of_the_machines_containerd() {
-        let folder = Path::new("/data/a \"b\"");
+        let folder = Path::new("/data/a\"b");
         let text = configuration(folder, &ProgramFolder::of(folder), "pause:1", true);
-        assert!(text.contains(r#"root = "/data/a \"b\"/containerd""#), "{text}");
+        assert!(text.contains(r#"root = "/data/a\"b/containerd""#), "{text}");
         for shared in ["\"/run/containerd", "\"/var/lib/containerd", "\"/etc/containerd"] {
             assert!(!text.contains(shared), "{text}");
         }

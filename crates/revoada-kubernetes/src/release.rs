@@ -152,11 +152,18 @@ pub(super) async fn keep(host: Arc<KubernetesHost>, managed: Arc<ManagedPrograms
                         waits("the node is fetching the programs");
                     }
                 };
+                let is_first = !host.has_programs();
                 let installed = match release.architecture.obstacle_here() {
                     Some(obstacle) => Err(InstallError::OtherArchitecture { obstacle }),
                     None => managed.install(release, begin).await,
                 };
                 has_failed = installed.is_err();
+                if is_first && !has_failed {
+                    // A node that has become control plane meanwhile does not look for its missing binaries again.
+                    for payload in host.payloads {
+                        host.conditions.works(payload.program);
+                    }
+                }
                 match installed {
                     Ok(()) => host.conditions.works(RELEASE_CONDITION),
                     Err(error @ InstallError::Fetch { .. }) => {

@@ -26,16 +26,16 @@ pub struct VersionArguments {
     #[arg(long, value_name = "VERSION", help_heading = HEADING)]
     kubernetes_version: Option<PartVersion>,
     /// Version of CoreDNS
-    #[arg(long, value_name = "VERSION", help_heading = HEADING, hide_short_help = true)]
+    #[arg(long, value_name = "VERSION", help_heading = HEADING)]
     coredns_version: Option<PartVersion>,
     /// Version of containerd
-    #[arg(long, value_name = "VERSION", help_heading = HEADING, hide_short_help = true)]
+    #[arg(long, value_name = "VERSION", help_heading = HEADING)]
     containerd_version: Option<PartVersion>,
     /// Version of runc
-    #[arg(long, value_name = "VERSION", help_heading = HEADING, hide_short_help = true)]
+    #[arg(long, value_name = "VERSION", help_heading = HEADING)]
     runc_version: Option<PartVersion>,
     /// Version of the CNI plugins
-    #[arg(long, value_name = "VERSION", help_heading = HEADING, hide_short_help = true)]
+    #[arg(long, value_name = "VERSION", help_heading = HEADING)]
     cni_version: Option<PartVersion>,
 }
 
@@ -60,11 +60,11 @@ impl VersionArguments {
 #[derive(Debug, Args)]
 pub struct SiteArguments {
     /// Site of Kubernetes, or a mirror of it
-    #[arg(long, value_name = "URL", help_heading = HEADING, hide_short_help = true)]
+    #[arg(long, value_name = "URL", help_heading = HEADING)]
     #[arg(env = "REVOADA_KUBERNETES_SITE", default_value = DownloadSites::KUBERNETES)]
     kubernetes_site: DownloadSite,
     /// Site of the other programs, or a mirror of it
-    #[arg(long, value_name = "URL", help_heading = HEADING, hide_short_help = true)]
+    #[arg(long, value_name = "URL", help_heading = HEADING)]
     #[arg(env = "REVOADA_GITHUB_SITE", default_value = DownloadSites::GITHUB)]
     github_site: DownloadSite,
 }
@@ -118,7 +118,7 @@ pub struct SourceArguments {
     #[command(flatten)]
     pub versions: VersionArguments,
     /// Sandbox image that the nodes pull [default: registry.k8s.io/pause:3.10.1]
-    #[arg(long, value_name = "IMAGE", value_parser = image_name, help_heading = HEADING, hide_short_help = true)]
+    #[arg(long, value_name = "IMAGE", value_parser = image_name, help_heading = HEADING)]
     sandbox_image: Option<String>,
     #[command(flatten)]
     sites: SiteArguments,
