@@ -37,6 +37,7 @@ impl KubernetesTraffic {
         let options = KubernetesTrafficOptions {
             serves_ingresses: services.has_ingress(),
             serves_load_balancers: services.has_load_balancer(),
+            guards_load_balancers: services.load_balancer.is_some(),
             low_ports: services.privileged_ports.iter().copied().collect(),
             component_ports: controllers.component_ports(),
         };

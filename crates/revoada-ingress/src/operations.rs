@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use crate::failure::IngressFailure;
-use crate::kubernetes::{BalancerPlan, IngressEntrances};
+use crate::kubernetes::{BalancerPlan, IngressEntrances, ObjectKind};
 use crate::limits::{SETTINGS_WAIT_MAX, STATUS_WAIT_MAX};
 use crate::message::{STATUS, read_json};
 use crate::node::IngressNode;
@@ -30,6 +30,17 @@ pub(crate) const OPERATIONS: [&str; 5] = ["settings", "preview", "enable", "disa
 impl IngressLeader {
     async fn newest(&self) -> Result<Arc<WorkState>, IngressFailure> {
         Ok(self.jobs.cluster().newest().await.map_err(WorkFailure::from)?)
+    }
+
+    /// Waits a while for the Pods of Kubernetes, which are followed only once the ingress is enabled. Until then every route
+    /// seems to lack them.
+    async fn until_pods_are_known(&self) {
+        let mut followed = self.followed.subscribe();
+        let has_endpoints = |known: &Option<FollowedKubernetes>| {
+            let objects = known.as_ref().map(|known| &known.objects.0);
+            objects.is_some_and(|objects| objects.contains_key(&ObjectKind::EndpointSlice))
+        };
+        drop(timeout(STATUS_WAIT_MAX, followed.wait_for(has_endpoints)).await);
     }
 
     /// Waits until the published view is right for the state at this index.
@@ -188,6 +199,9 @@ impl IngressNode {
             .execute(WorkCommand::Ingress(IngressCommand::Configure(record)))
             .await?
             .index;
+        if is_enabled && self.has_kubernetes {
+            leader.until_pods_are_known().await;
+        }
         leader.until_published(index).await;
         let (published, state) = (leader.published.borrow().clone(), cluster.states().borrow().clone());
         waited.extend(&published.view.servers);

@@ -218,7 +218,8 @@ impl BalancerPlan {
         options: &KubernetesTrafficOptions,
     ) -> Self {
         let (mut plan, mut own) = (Self::default(), objects.oldest_first(ObjectKind::Service));
-        own.retain(|service| options.serves_load_balancers && is_own(service));
+        let is_guarded = |service: &Value| options.guards_load_balancers && !status_of(service).is_empty();
+        own.retain(|service| is_own(service) && (options.serves_load_balancers || is_guarded(service)));
         let forwards = |node: &&EntranceNode| {
             let object = objects.get(ObjectKind::Node, &node.name);
             object.is_some_and(|object| object["metadata"]["labels"][EXCLUDED].is_null())

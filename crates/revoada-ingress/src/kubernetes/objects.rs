@@ -20,6 +20,8 @@ pub struct KubernetesTrafficOptions {
     pub serves_ingresses: bool,
     /// LoadBalancer Services get addresses.
     pub serves_load_balancers: bool,
+    /// They may have got some earlier. Such a Service still loses its addresses if it asks for a refused port.
+    pub guards_load_balancers: bool,
     /// The ports below 1024 that such a Service may have.
     pub low_ports: BTreeSet<u16>,
     /// The ports on which the components of Kubernetes listen.
@@ -41,7 +43,8 @@ pub(crate) enum ObjectKind {
 impl ObjectKind {
     /// Returns the kinds that the decisions need. The large lists wait until the ingress is enabled.
     pub fn needed(options: &KubernetesTrafficOptions, is_enabled: bool) -> Vec<Self> {
-        let (ingresses, balancers) = (options.serves_ingresses, options.serves_load_balancers);
+        let ingresses = options.serves_ingresses;
+        let balancers = options.serves_load_balancers || options.guards_load_balancers;
         let kinds = [
             (Self::Ingress, ingresses),
             (Self::IngressClass, ingresses),

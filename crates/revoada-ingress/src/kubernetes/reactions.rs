@@ -64,6 +64,10 @@ impl KubernetesReactions {
             ..Self::default()
         };
         for service in &plan.services {
+            // A switch that is off leaves the statuses alone, unless their Service is refused.
+            if !options.serves_load_balancers && service.addresses.is_ok() {
+                continue;
+            }
             reactions.set_status(("/api/v1", "services"), &service.object, service.status());
             if let Err(refusal) = &service.addresses {
                 reactions.warn(&service.object, refusal.reason(), refusal.to_string());

@@ -64,6 +64,7 @@ impl TrafficBench {
             options: KubernetesTrafficOptions {
                 serves_ingresses: true,
                 serves_load_balancers: true,
+                guards_load_balancers: true,
                 low_ports: [53, 80].into(),
                 component_ports: [10_250].into(),
             },
@@ -456,4 +457,19 @@ fn a_service_that_is_switched_off_writes_nothing() {
         bench.addresses(ObjectKind::Ingress, "shop/web"),
         "10.0.0.1 10.0.0.2 10.0.0.3"
     );
+}
+
+#[test]
+fn a_service_that_kept_its_address_after_the_switch_cannot_take_a_refused_port() {
+    let mut bench = TrafficBench::new();
+    bench.balancer("a/db", &[5_432]);
+    bench.settle();
+    bench.options.serves_load_balancers = false;
+    bench.balancer("a/new", &[6_000]);
+    assert!(bench.settle().is_empty());
+    let addresses = |bench: &TrafficBench| ["a/db", "a/new"].map(|key| bench.addresses(ObjectKind::Service, key));
+    assert_eq!(addresses(&bench), ["10.0.0.1 10.0.0.2 10.0.0.3", ""]);
+    bench.balancer("a/db", &[22]);
+    bench.settle();
+    assert_eq!(addresses(&bench), ["", ""]);
 }
