@@ -234,6 +234,8 @@ impl IngressNode {
         let (mut status, now_ms) = (published.view.status.clone(), (self.clock_ms)());
         status.nodes = self.node_statuses(leader, &state);
         (status.certificates, status.floating) = (self.certificates.status(), self.floating.status());
+        let awaits_secrets =
+            self.has_kubernetes && status.certificates.hosts.is_empty() && leader.followed.borrow().is_none();
         let (settings, reports) = (published.demand.certificates.as_ref(), leader.reports.borrow());
         for route in &mut status.routes {
             let id = route.id();
@@ -246,7 +248,11 @@ impl IngressNode {
             if let Some(problem) = of_proxies.find_map(|problem| problem.strip_prefix(&start)) {
                 route.problem = Some(problem.to_owned());
             }
-            if published.view.hosts.contains_key(&route.host) && route.protocol == "https" {
+            if awaits_secrets && route.protocol == "https" {
+                route.certificate = Some("unknown".to_owned());
+                let problem = "the leader waits for an API server; the nodes keep the certificates that they have";
+                route.certificate_problem = Some(problem.to_owned());
+            } else if published.view.hosts.contains_key(&route.host) && route.protocol == "https" {
                 // A new host may not have a record yet.
                 let known = status.certificates.hosts.get(&route.host);
                 let obstacle = || Some(settings?.obstacle(&route.host)?.to_owned());
