@@ -230,7 +230,8 @@ async fn ingresses_and_load_balancers_reach_their_pods() {
         )
         .await;
     let code = format!("{PLAIN} -o /dev/null -w '%{{http_code}}'");
-    services.until_shown(CLIENT, &code, "404").await;
+    // The host passes to the Ingress of the other namespace, which leads to no Pod.
+    services.until_shown(CLIENT, &code, "503").await;
     assert_eq!(services.shell(CLIENT, SECURE), "hello");
     let disable = format!(
         "revoada --endpoint {} ingress disable --yes",
