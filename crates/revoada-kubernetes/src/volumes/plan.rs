@@ -171,9 +171,14 @@ fn for_persistent_volume(
     let (name, spec) = (name_of(object), &object["spec"]);
     let owner = volume.and_then(|volume| owner_of(state, volume));
     if is_reclaimable(object) {
+        // Another one that names the volume takes it over.
+        let is_shared = |handle: &VolumeHandle| {
+            let mut others = state.persistent_volumes.values().filter(|other| name_of(other) != name);
+            others.any(|other| !is_reclaimable(other) && handle_of(other).as_ref() == Some(handle))
+        };
         return state.is_enabled.then(|| StorageStep::Reclaim {
             persistent_volume: object.clone(),
-            data: handle_of(object).filter(|_| owner == Some(name)),
+            data: handle_of(object).filter(|handle| owner == Some(name) && !is_shared(handle)),
         });
     }
     // A copy of an old object names a claim that does not exist, and goes from `Pending` to `Released`. It must not

@@ -150,3 +150,11 @@ fn while_switched_off_labels_follow_the_data_and_nothing_is_created_or_deleted()
     state.is_enabled = true;
     assert_eq!(steps(&state)[0], "create volumes.revoada.dev");
 }
+
+#[test]
+fn data_that_a_second_object_names_outlasts_its_released_owner() {
+    let mut second = persistent_volume("Bound");
+    second["metadata"]["name"] = "second".into();
+    let state = state(&[], &[persistent_volume("Released"), second], &[volume(Some("pvc-7"))]);
+    assert_eq!(steps(&state), ["delete the object", "VolumeTaken"]);
+}
