@@ -99,10 +99,10 @@ async fn remove_pods(folder: &Path, warnings: &mut Vec<String>) -> Result<(), Ma
     let removed = async { RuntimeClient::connect(socket).await?.remove_pods().await };
     let Err(error) = removed.await else { return Ok(()) };
     let deadline = Instant::now() + STEP_MAX;
-    let kill = || {
-        PodGroups::find(Path::new(CGROUPS))?
-            .without_nested(Path::new(CGROUPS))
-            .kill()
+    let is_moved = kubelet["cgroupRoot"].as_str().is_some_and(|root| root.len() > 1);
+    let kill = || match PodGroups::find(Path::new(CGROUPS))? {
+        groups if is_moved => groups.kill(),
+        groups => groups.without_nested(Path::new(CGROUPS)).kill(),
     };
     let failed = |source| MachineCleanupError {
         what: "the Pods".to_owned(),
@@ -118,7 +118,7 @@ async fn remove_pods(folder: &Path, warnings: &mut Vec<String>) -> Result<(), Ma
     }
     let why = in_full(&error);
     warnings.push(format!(
-        "no Pod runs any more, but their stopped containers may be left: {why}"
+        "the Pods in the kubelet's cgroups were killed, but their containers may be left: {why}"
     ));
     Ok(())
 }

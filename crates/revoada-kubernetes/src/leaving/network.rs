@@ -20,6 +20,8 @@ use crate::{dns, machine};
 const LEASES: &str = "/var/lib/cni/networks/revoada";
 /// The begin of the names of the chains of kube-proxy and the kubelet.
 const CHAINS: &str = "KUBE-";
+/// Those of kube-router begin in the same way.
+const FOREIGN_CHAINS: [&str; 3] = ["KUBE-ROUTER-", "KUBE-NWPLCY-", "KUBE-POD-FW-"];
 
 /// What a node has added to its machine's network.
 pub(super) struct LeftNetwork {
@@ -35,7 +37,10 @@ impl LeftNetwork {
     pub fn read(folder: &Path, proxy: &Value) -> Self {
         let noted = fs::read_to_string(folder.join(NOTE)).ok();
         // Nodes of 0.7.0 wrote no note.
-        let pods = noted.as_deref().or_else(|| proxy["clusterCIDR"].as_str());
+        let has_cni_file = || Path::new(CNI).join(CNI_FILE).exists();
+        let pods = noted
+            .as_deref()
+            .or_else(|| proxy["clusterCIDR"].as_str().filter(|_| has_cni_file()));
         let corefile = fs::read_to_string(folder.join(machine::FOLDER).join(dns::COREFILE)).unwrap_or_default();
         Self {
             pods: pods.and_then(|pods| pods.parse().ok()),
@@ -49,18 +54,23 @@ impl LeftNetwork {
     /// Removes it, and returns a warning for each part that stays. With `is_shared`, another cluster uses the machine's
     /// rules, routes and addresses.
     pub async fn remove(&self, is_shared: bool) -> Vec<String> {
-        let Some(pods) = self.pods else { return Vec::new() };
-        let mut steps = vec![("the CNI file", fs::remove_file(Path::new(CNI).join(CNI_FILE)))];
-        if !is_shared {
-            steps.push(("the records of the Pods' addresses", fs::remove_dir_all(LEASES)));
-            steps.push(("the routes to Pods", remove_routes(pods).await));
+        let mut steps = Vec::new();
+        if !is_shared && (self.pods.is_some() || self.proxy_mode.is_some()) {
             steps.push(("the addresses of the DNS", remove_addresses(&self.dns).await));
             for program in ["iptables", "ip6tables"] {
-                steps.push(("the firewall rules", self.remove_rules(program, pods).await));
+                steps.push(("the firewall rules", self.remove_rules(program).await));
             }
             if self.proxy_mode.as_deref() == Some("nftables") {
                 steps.push(("the nftables rules", remove_proxy_tables().await));
             }
+        }
+        if let Some(pods) = self.pods {
+            if !is_shared {
+                steps.push(("the records of the Pods' addresses", fs::remove_dir_all(LEASES)));
+                steps.push(("the routes to Pods", remove_routes(pods).await));
+            }
+            // Last, because the next attempt may know the built-in network only by it.
+            steps.push(("the CNI file", fs::remove_file(Path::new(CNI).join(CNI_FILE))));
         }
         // Without a program, nothing was added with it either.
         let warning = |(what, done): (&str, io::Result<()>)| {
@@ -70,9 +80,9 @@ impl LeftNetwork {
         steps.into_iter().filter_map(warning).collect()
     }
 
-    async fn remove_rules(&self, program: &str, pods: AddressRange) -> io::Result<()> {
+    async fn remove_rules(&self, program: &str) -> io::Result<()> {
         let saved = run(&format!("{program}-save"), "").await?;
-        let script = removal(&saved, pods, self.proxy_mode.is_some());
+        let script = removal(&saved, self.pods, self.proxy_mode.is_some());
         if !script.is_empty() {
             run(&format!("{program}-restore --wait --noflush"), &script).await?;
         }
@@ -116,9 +126,11 @@ async fn remove_routes(pods: AddressRange) -> io::Result<()> {
 
 /// Returns the input for `iptables-restore --noflush` that removes the rules of the Pod network from the output of
 /// `iptables-save`, and `with_chains` those of Kubernetes too. It touches no other rule.
-fn removal(saved: &str, pods: AddressRange, with_chains: bool) -> String {
-    let own = rules(pods);
-    let is_ours = |chain: &str| with_chains && chain.starts_with(CHAINS);
+fn removal(saved: &str, pods: Option<AddressRange>, with_chains: bool) -> String {
+    let own: Vec<_> = pods.into_iter().flat_map(rules).collect();
+    let is_ours = |chain: &str| {
+        with_chains && chain.starts_with(CHAINS) && !FOREIGN_CHAINS.iter().any(|name| chain.starts_with(name))
+    };
     let mut script = String::new();
     for section in saved.split("\nCOMMIT") {
         let Some(table) = section.lines().find_map(|line| line.strip_prefix('*')) else {
@@ -183,6 +195,7 @@ COMMIT
 :FORWARD DROP [0:0]
 :DOCKER - [0:0]
 :KUBE-A - [0:0]
+:KUBE-ROUTER-INPUT - [0:0]
 -A FORWARD -m comment --comment \"not -j KUBE-A\" -j DOCKER
 -A FORWARD -m comment --comment \"kubernetes rules\" -j KUBE-A
 -A FORWARD -s 10.244.0.0/16 -j ACCEPT
@@ -193,12 +206,13 @@ COMMIT
 
     #[test]
     fn only_the_rules_of_kubernetes_and_of_the_pod_network_are_removed() {
-        let pods = "10.244.0.0/16".parse().unwrap();
+        let pods = "10.244.0.0/16".parse().ok();
         let own = "-D FORWARD -s 10.244.0.0/16 -j ACCEPT\n";
         let jump = "-D FORWARD -m comment --comment \"kubernetes rules\" -j KUBE-A\n";
         let expected = format!("*filter\n:KUBE-A - [0:0]\n{jump}{own}-X KUBE-A\nCOMMIT\n");
         assert_eq!(removal(SAVED, pods, true), expected);
         assert_eq!(removal(SAVED, pods, false), format!("*filter\n{own}COMMIT\n"));
+        assert_eq!(removal(SAVED, None, true), expected.replace(own, ""));
     }
 
     #[test]
