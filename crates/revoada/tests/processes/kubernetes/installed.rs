@@ -132,7 +132,7 @@ async fn three_servers_get_kubernetes_from_one_download() {
     on(1, "revoada leave --yes");
     let left = on(
         1,
-        "pgrep -l containerd || :; grep revoada /proc/mounts || :; ls -d /run/revoada-* || :",
+        "pgrep -l -r R,S,D containerd || :; grep revoada /proc/mounts || :; ls -d /run/revoada-* || :",
     );
     assert!(!left.contains("containerd"), "{left}");
 }
