@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http_body_util::BodyExt as _;
+use revoada_core::go_syntax::query_escape;
 use revoada_core::limits;
 use revoada_net::backoff::Backoff;
 use serde_json::Value;
@@ -23,6 +24,8 @@ const WATCH_LASTS: Duration = Duration::from_secs(60);
 /// The shortest time between two requests, and the longest pause after failures.
 const PAUSE_MIN: Duration = Duration::from_millis(250);
 const PAUSE_MAX: Duration = Duration::from_secs(4);
+/// Number of objects in one page of a list. All Pods of a large cluster would exceed the size of an answer.
+const PAGE_OBJECTS: usize = 500;
 
 /// Objects by [`key_of`]. Each has its `kind` and `apiVersion`.
 pub(super) type Objects = BTreeMap<String, Arc<Value>>;
@@ -87,10 +90,10 @@ async fn follow(
     backoff: &mut Backoff,
 ) -> Result<(), KubernetesClientError> {
     let silent = |error: &dyn std::fmt::Display| KubernetesClientError::Silent(format!("watch of {path}: {error}"));
-    let list = api.get(path).await?;
-    let mut version = version_of(&list);
-    sender.send_replace(Some(Arc::new(listed(list, trim))));
     let (join, seconds) = (if path.contains('?') { '&' } else { '?' }, WATCH_LASTS.as_secs());
+    let read_page = |query| async move { api.get(&format!("{path}{join}{query}")).await };
+    let ListedObjects { objects, mut version } = list_in_pages(read_page, trim).await?;
+    sender.send_replace(Some(Arc::new(objects)));
     loop {
         let opened = Instant::now();
         let query = format!("watch=true&allowWatchBookmarks=true&timeoutSeconds={seconds}&resourceVersion={version}");
@@ -119,6 +122,29 @@ async fn follow(
             }
         }
         sleep_until(opened + PAUSE_MIN).await;
+    }
+}
+
+/// A whole collection, and the resource version at which a watch continues.
+struct ListedObjects {
+    objects: Objects,
+    version: String,
+}
+
+/// Reads a collection. `read_page` takes the query of one page.
+async fn list_in_pages<Page: Future<Output = Result<Value, KubernetesClientError>>>(
+    read_page: impl Fn(String) -> Page,
+    trim: fn(Value) -> Value,
+) -> Result<ListedObjects, KubernetesClientError> {
+    let (mut objects, mut token) = (Objects::new(), String::new());
+    loop {
+        let page = read_page(format!("limit={PAGE_OBJECTS}&continue={token}")).await?;
+        let version = version_of(&page);
+        token = query_escape(page["metadata"]["continue"].as_str().unwrap_or_default());
+        objects.extend(listed(page, trim));
+        if token.is_empty() {
+            return Ok(ListedObjects { objects, version });
+        }
     }
 }
 
@@ -175,6 +201,22 @@ mod tests {
         let expected = json!({"kind": "Service", "apiVersion": "v1", "metadata": {"name": "a", "namespace": "n"}});
         assert_eq!(*objects["n/a"], expected);
         assert!(listed(json!({"items": null}), identity).is_empty());
+    }
+
+    #[tokio::test]
+    async fn a_list_has_the_objects_of_all_pages() {
+        let read_page = |query: String| async move {
+            let (name, token) = match query.as_str() {
+                "limit=500&continue=" => ("a", json!("x&y")),
+                "limit=500&continue=x%26y" => ("b", Value::Null),
+                other => panic!("unexpected query {other}"),
+            };
+            let metadata = json!({"resourceVersion": "7", "continue": token});
+            Ok(json!({"metadata": metadata, "items": [{"metadata": {"name": name}}]}))
+        };
+        let list = list_in_pages(read_page, identity).await.unwrap();
+        assert_eq!(list.objects.keys().collect::<Vec<_>>(), ["a", "b"]);
+        assert_eq!(list.version, "7");
     }
 
     #[test]
