@@ -228,7 +228,7 @@ impl ReleaseDownloader {
                 published: file.sha256.clone(),
             });
         }
-        // Whoever uses the file verifies it.
+        // No sync is needed: the file is verified again where it is used.
         partial.commit_without_sync().map_err(unwritten(path))
     }
 

@@ -2,7 +2,7 @@
 //! need not wait for the lease to expire.
 //!
 //! A lease names its holder by a host name and a random number, which no component reveals. But a component logs that it
-//! has acquired the lease, and nobody can take it for a while after that. So whoever holds it at that moment is this
+//! has acquired the lease, and nobody can take it for a while after that. So its holder at that moment is this
 //! process. If the node misses that moment, the lease expires as usual.
 //!
 //! Rejected: releasing the lease of a node that seems dead. Its controllers may still act.

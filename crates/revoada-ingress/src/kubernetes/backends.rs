@@ -1,6 +1,6 @@
 //! The Pods to which a route of an Ingress leads.
 //!
-//! Whoever may write Services or EndpointSlices can enter any address, and the ingress connects from the machine's own network.
+//! A user who may write Services or EndpointSlices can enter any address, and the ingress connects from the machine's own network.
 //! So an address counts only if a running Pod of the Ingress's namespace has it, which only a kubelet can report.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -53,7 +53,7 @@ pub async fn run(context: &CommandContext, arguments: &ReleaseUpgradeArguments) 
     if !source.is_given() {
         return Err(CliError::invalid("the upgrade needs files").hint("pass --download, or --from FOLDER"));
     }
-    // Whoever may not upgrade learns it before the download.
+    // A user who may not upgrade learns it before the download.
     if !context.find().await?.client.may(AccessRequest::EVERYTHING).await {
         return Err(CliError::new(
             ErrorKind::Denied,
