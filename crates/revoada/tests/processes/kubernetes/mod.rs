@@ -19,6 +19,7 @@ mod machines;
 mod power;
 mod pulled_plug;
 mod replaced;
+mod restored;
 mod services;
 mod settings;
 mod traffic;

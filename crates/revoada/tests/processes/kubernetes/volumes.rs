@@ -17,13 +17,13 @@ use crate::pages::shown_commands;
 use crate::support::{Machines, not_run, peer, program, steady, until};
 
 const MACHINES: usize = 3;
-const CLAIMS: &str = "/api/v1/namespaces/default/persistentvolumeclaims";
-const PODS: &str = "/api/v1/namespaces/default/pods";
+pub const CLAIMS: &str = "/api/v1/namespaces/default/persistentvolumeclaims";
+pub const PODS: &str = "/api/v1/namespaces/default/pods";
 const VOLUMES: &str = "/api/v1/persistentvolumes";
 /// Adds a line to the volume at each start, and prints all lines, the group of the file, and `end`.
 const COUNTS_STARTS: &str = "echo start >>/v/starts && sync /v/starts /v && echo $(cat /v/starts) $(stat -c %g /v/starts) end && exec sleep 9999";
 
-async fn boot(peers: &Path) -> World {
+pub async fn boot(peers: &Path) -> World {
     let world = World::boot_as(peers, "quorum-3m", MACHINES, |draft| {
         steady(draft);
         let mut spec = declared(peers);
@@ -42,7 +42,7 @@ async fn boot(peers: &Path) -> World {
     world
 }
 
-fn claim(name: &str, class: &str) -> Value {
+pub fn claim(name: &str, class: &str) -> Value {
     json!({
         "apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": name},
         "spec": {"storageClassName": class, "accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "64Mi"}}},
@@ -50,7 +50,7 @@ fn claim(name: &str, class: &str) -> Value {
 }
 
 /// Creates a StatefulSet whose one Pod `NAME-0` mounts the claim `NAME`.
-async fn create_user(api: &Api, name: &str) {
+pub async fn create_user(api: &Api, name: &str) {
     let labels = json!({"app": name});
     let container = json!({
         "name": "c", "image": "localhost/bb:1", "command": ["sh", "-c", COUNTS_STARTS],
@@ -75,7 +75,7 @@ async fn delete_user_and_claim(api: &Api, name: &str) {
 }
 
 /// Waits until the Pod of a StatefulSet has found so many starts in its volume, and returns the Pod.
-async fn started(api: &Api, name: &str, starts: usize) -> Value {
+pub async fn started(api: &Api, name: &str, starts: usize) -> Value {
     let expected = format!("{}2000 end\n", "start ".repeat(starts));
     until(&format!("{name} prints {expected}"), PATIENCE, async || {
         match api.get_text(&format!("{PODS}/{name}-0/log")).await {
@@ -101,13 +101,13 @@ async fn warned(api: &Api, object: &str, words: &str) {
     .await;
 }
 
-async fn volume_of(api: &Api, claim: &str) -> String {
+pub async fn volume_of(api: &Api, claim: &str) -> String {
     let claim = api.get(&format!("{CLAIMS}/{claim}")).await.unwrap();
     claim["spec"]["volumeName"].as_str().unwrap().to_owned()
 }
 
 /// Waits until so many nodes have the label of a volume.
-async fn labelled(api: &Api, volume: &str, count: usize) -> BTreeSet<String> {
+pub async fn labelled(api: &Api, volume: &str, count: usize) -> BTreeSet<String> {
     until(&format!("{count} nodes have {volume}"), PATIENCE, async || {
         let path = format!("/api/v1/nodes?labelSelector=volumes.revoada.dev/{volume}");
         let nodes = super::names_of(&api.get(&path).await?);
