@@ -30,7 +30,7 @@ const NEEDS_AGE: &str = "if the original version has been compacted away, though
 /// A test that holds one watch for a minute and does not reconnect. That spans a kill, which ends the connections
 /// through that node's proxy and to its API server.
 const NEEDS_PEACE: &str = "watch on custom resource definition objects";
-/// The number of tests that a whole run without kills passes, as `docs/kubernetes.md` states.
+/// The number of tests that a whole run without kills passes. The other 36 need Pods, or run serially.
 const PASSED_MIN: usize = 63;
 /// Attempts for each test while nodes are killed: some tests hold a connection, which breaks with its server.
 const ATTEMPTS: u32 = 3;

@@ -61,9 +61,14 @@ impl UpstreamSuite {
         let (options, part): (&[&str], _) = match self {
             // The tests mostly wait. Ginkgo runs the serial ones alone, at the end.
             Self::Conformance => (&["--procs=12", "--timeout=3h", "--label-filter=Conformance"], ""),
-            // Disruptive tests log in to the nodes with SSH.
+            // Disruptive tests log in to the nodes with SSH. The driver refuses classes with immediate binding,
+            // and claims with a data source.
             Self::Storage => (
-                &["--procs=4", "--timeout=1h", r"--skip=\[Disruptive\]"],
+                &[
+                    "--procs=4",
+                    "--timeout=1h",
+                    r"--skip=\[Disruptive\]|immediate.binding|any volume data source",
+                ],
                 "External Storage.*",
             ),
         };
