@@ -108,10 +108,11 @@ fn fetch(curl: &mut Command, script: &str) -> Result<String, String> {
     printed(curl.arg(format!("http://{FLOATING_ADDRESS}/cgi-bin/{script}")))
 }
 
-/// Runs a command of revoada against the first node.
-fn revoada(world: &World, words: &[&str]) -> Result<String, String> {
-    let socket = &world.cluster.sockets()[0];
-    printed(Command::new(program()).arg("--endpoint").arg(socket).args(words))
+/// Runs a command of revoada against the first node, with a password for a backup repository.
+pub fn revoada(world: &World, words: &[&str]) -> Result<String, String> {
+    let mut command = Command::new(program());
+    command.arg("--endpoint").arg(&world.cluster.sockets()[0]).args(words);
+    printed(command.env("RESTIC_PASSWORD", "only for tests"))
 }
 
 fn printed(command: &mut Command) -> Result<String, String> {

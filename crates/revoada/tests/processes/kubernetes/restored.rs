@@ -1,23 +1,12 @@
 //! The volumes of claims come back from a backup: one at a time, and with the whole cluster on new machines.
 
-use std::process::Command;
-
 use super::PATIENCE;
-use super::machines::World;
+use super::pulled_plug::revoada;
 use super::volumes::{CLAIMS, PODS, boot, claim, create_user, labelled, started, volume_of};
-use crate::support::{Machines, not_run, peer, program, until};
+use crate::support::{Machines, not_run, peer, until};
 
 /// The name of a claim and of its StatefulSet, its class, and the number of its copies.
 const APPLICATIONS: [(&str, &str, usize); 2] = [("notes", "local", 1), ("db", "mirrored", 2)];
-
-/// Runs a command of revoada against the first node, with the repository's password.
-fn revoada(world: &World, words: &[&str]) -> Result<String, String> {
-    let mut command = Command::new(program());
-    command.arg("--endpoint").arg(&world.cluster.sockets()[0]).args(words);
-    let output = command.env("RESTIC_PASSWORD", "only for this test").output().unwrap();
-    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    if output.status.success() { Ok(text) } else { Err(text) }
-}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long: needs REVOADA_PEERS, mkfs.ext4"]
