@@ -17,7 +17,7 @@ const PATIENCE: Duration = Duration::from_secs(120);
 const FOLDER_VARIABLE: &str = "INGRESS_NETWORK_FOLDER";
 
 #[test]
-#[ignore = "the other tests start it as their ingress process"]
+#[ignore = "on demand: the other tests start it as their ingress process"]
 fn ingress_process() {
     if let Some(folder) = std::env::var_os(FOLDER_VARIABLE) {
         revoada_proxy::process_main(folder.as_ref());
