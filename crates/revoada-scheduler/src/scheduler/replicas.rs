@@ -280,6 +280,11 @@ impl JobPass<'_> {
             .as_ref()
             .filter(|_| !is_done && !is_given_up && !may_end(group))
         else {
+            // The pass cancels the evaluation. Once that is deleted, a reference to it would count as due.
+            if planned_ns.is_some() && self.may_write() {
+                self.state
+                    .change_allocation(ended, |ended| ended.followup_evaluation = None);
+            }
             return false;
         };
         if planned_ns.is_none() && !has_attempt_left(policy, ended) {
@@ -401,7 +406,12 @@ impl JobPass<'_> {
                     replaced,
                     ..self.order(index)
                 };
+                let was_moving = self.is_moving(instance);
                 self.place(&mut replicas.pass, instance, &order);
+                if was_moving && !self.is_moving(instance) {
+                    // A drain may move the next instance now.
+                    self.state.memory.mark(&self.key, self.cause);
+                }
             }
         }
     }

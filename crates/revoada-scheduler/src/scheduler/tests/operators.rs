@@ -298,3 +298,20 @@ fn work_that_was_stopped_since_a_snapshot_runs_again_after_the_restore() {
         }
     }
 }
+
+#[test]
+fn an_allocation_of_a_failed_deployment_stays_given_up_after_garbage_collection() {
+    let mut bench = SchedulerBench::new(2);
+    bench.send(run("web", 1, &json!({})));
+    let first = bench.live()[0].clone();
+    bench.report(&first, with_status(ClientStatus::Failed));
+    bench.send(WorkCommand::Fail(first.deployment.unwrap()));
+    bench.send(WorkCommand::CollectGarbage);
+    bench.change_leader();
+    assert_eq!(bench.live(), []);
+    bench.send(WorkCommand::Evaluate {
+        job: key("web"),
+        force_reschedule: true,
+    });
+    assert_eq!(bench.live()[0].previous, Some(first.id));
+}

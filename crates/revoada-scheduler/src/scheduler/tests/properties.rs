@@ -161,6 +161,18 @@ fn check_safety(bench: &SchedulerBench) {
     );
 }
 
+/// Returns true if only the reason why an allocation cannot move has changed. No pass is made for that text alone: it
+/// decides nothing, and the pass that could move the allocation writes it again.
+fn has_only_a_new_obstacle(before: &Allocation, after: &Allocation) -> bool {
+    let with_former_text = Allocation {
+        desired_description: before.desired_description.clone(),
+        indexes: before.indexes,
+        modify_ns: before.modify_ns,
+        ..after.clone()
+    };
+    after.desired_description.starts_with(crate::CANNOT_MOVE) && with_former_text == *before
+}
+
 /// A new leader derives the same sums, and finds nothing that the old one has missed.
 fn check_reload(bench: &mut SchedulerBench) {
     bench.settle();
@@ -170,7 +182,10 @@ fn check_reload(bench: &mut SchedulerBench) {
     assert!(loaded.all::<JobRecord>().eq(bench.state.all::<JobRecord>()));
     loaded.settle(bench.now_ns);
     let missed = loaded.changes_since::<Allocation>(&bench.state);
-    let missed: Vec<_> = missed.iter().filter_map(|change| change.after).collect();
+    let missed = missed.iter().filter_map(|change| Some((change.before, change.after?)));
+    let missed: Vec<_> = missed
+        .filter(|(before, after)| !before.is_some_and(|before| has_only_a_new_obstacle(before, after)))
+        .collect();
     assert!(missed.is_empty(), "{missed:?}");
 }
 
@@ -253,6 +268,11 @@ fn a_group_that_waits_for_fencing_is_still_woken_by_free_room() {
 #[test]
 fn a_replacement_beside_canaries_is_updated_in_place_at_once() {
     history(836);
+}
+
+#[test]
+fn a_drain_continues_when_an_update_replaces_the_instance_that_it_waits_for() {
+    history(2582);
 }
 
 #[test]
