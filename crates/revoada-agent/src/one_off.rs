@@ -174,7 +174,9 @@ impl<'a> OneOffTask<'a> {
         let downloaded = Box::pin(artifacts::download(&described)).await;
         downloaded.map_err(|error| error.message)?;
         let assignment = Arc::clone(&self.assignment.borrow());
-        let rendered = task::blocking(move || templates::render(&described, &assignment, &mut Vec::new()));
+        let rendered = task::blocking(move || {
+            templates::render(&described, &assignment, &mut templates::TemplateHistory::default())
+        });
         match rendered.await.map_err(|error| error.message)? {
             RenderedTemplates::Written { env, .. } => Ok(env),
             RenderedTemplates::Missing(names) => Err(format!(

@@ -17,7 +17,7 @@ mod tests;
 mod time_layout;
 mod value;
 
-use std::fs::Permissions;
+use std::fs::{File, Permissions};
 use std::io::{self, Read as _};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Component, Path};
@@ -50,6 +50,15 @@ pub(crate) enum RenderedTemplates {
     },
 }
 
+/// What tells a file that its task has edited from one that is out of date.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct TemplateHistory {
+    /// The digests of the templates' last texts, as far as this agent has rendered them.
+    pub digests: Vec<blake3::Hash>,
+    /// The task has run, so the files of constant templates were written, perhaps by an earlier agent.
+    pub has_run: bool,
+}
+
 /// The mode and the owner of a file.
 #[derive(Clone, Copy)]
 struct FileAccess {
@@ -72,25 +81,26 @@ fn unwritten(what: &str, path: &str, error: &io::Error) -> TaskSetupError {
     }
 }
 
-/// Renders a task's templates, and writes the files that differ. It blocks. A file stays as it is while its text has the
-/// digest in `known`, because the task may have edited it. `known` follows the files, also after an error.
+/// Renders a task's templates, and writes the files that differ. It blocks. A file stays as it is while its text is the
+/// same as in `history`, because the task may have edited it. `history` follows the files, also after an error.
 pub(crate) fn render(
     task: &TaskContext,
     assignment: &NodeAssignment,
-    known: &mut Vec<blake3::Hash>,
+    history: &mut TemplateHistory,
 ) -> Result<RenderedTemplates, TaskSetupError> {
     let sources = TemplateSources::new(task, assignment);
     let (mut files, mut env) = (Vec::new(), StringMap::new());
     for template in &task.spec.templates {
         let access = access_of(template).map_err(|reason| invalid(template, &reason))?;
         let text = text_of(task, template, &sources).map_err(|reason| invalid(template, &reason))?;
-        files.push((template, text, access));
+        let is_constant = !sources.is_read.take() && !template.embedded_tmpl.is_empty();
+        files.push((template, text, access, is_constant));
     }
     let missing = sources.missing.take();
     if !missing.is_empty() {
         return Ok(RenderedTemplates::Missing(missing.into_iter().collect()));
     }
-    for (template, text, _) in files.iter().filter(|file| file.0.envvars) {
+    for (template, text, ..) in files.iter().filter(|file| file.0.envvars) {
         let parsed = env_file::parse(text);
         env.extend(parsed.map_err(|reason| invalid(template, &format!("error parsing env template: {reason}")))?);
     }
@@ -98,9 +108,10 @@ pub(crate) fn render(
         .iter()
         .map(|file| task.path_in_allocation(&file.0.dest_path))
         .collect();
+    let known = &mut history.digests;
     known.resize(files.len(), NO_DIGEST);
     let mut changed = Vec::new();
-    for (position, (template, text, access)) in files.iter().enumerate() {
+    for (position, (template, text, access, is_constant)) in files.iter().enumerate() {
         // Two templates that overwrite each other would change the file, and restart the task, at each rendering.
         if paths[..position].contains(&paths[position]) {
             return Err(invalid(template, "another template has the same destination"));
@@ -109,7 +120,11 @@ pub(crate) fn render(
         if known[position] == digest {
             continue;
         }
-        let written = write(task, &paths[position], text.as_bytes(), *access);
+        let (path, text) = (&paths[position], text.as_bytes());
+        let written = match is_constant {
+            true => write_constant(task, path, text, *access, history.has_run),
+            false => write(task, path, text, *access).map(|file| file.is_some()),
+        };
         known[position] = if written.is_ok() { digest } else { NO_DIGEST };
         if written.map_err(|error| unwritten("Template", &template.dest_path, &error))? {
             changed.push(position);
@@ -176,14 +191,34 @@ fn read_source(task: &TaskContext, path: &str) -> io::Result<String> {
     Ok(text)
 }
 
-/// Writes a file in the allocation's folder. Returns false if it had these contents.
-fn write(task: &TaskContext, path: &Path, contents: &[u8], access: FileAccess) -> io::Result<bool> {
+/// Writes the file of a template that always has the same text. Once the task has run, it only writes a missing file again,
+/// and that is no change to act on. Returns true for a change.
+fn write_constant(
+    task: &TaskContext,
+    path: &Path,
+    contents: &[u8],
+    access: FileAccess,
+    has_run: bool,
+) -> io::Result<bool> {
+    if has_run && ConfinedFolder::open(&task.of.folder)?.place(path)?.stat().is_ok() {
+        return Ok(false);
+    }
+    let Some(file) = write(task, path, contents, access)? else {
+        return Ok(false);
+    };
+    // A file that a power loss has cut short would count as edited.
+    file.sync_data()?;
+    Ok(!has_run)
+}
+
+/// Writes a file in the allocation's folder, and returns it; none if it had these contents.
+fn write(task: &TaskContext, path: &Path, contents: &[u8], access: FileAccess) -> io::Result<Option<File>> {
     let entry = ConfinedFolder::open(&task.of.folder)?.place(path)?;
     if let Ok(file) = entry.read() {
         let mut old = Vec::new();
         (&file).take(contents.len() as u64 + 1).read_to_end(&mut old)?;
         if old == contents {
-            return Ok(false);
+            return Ok(None);
         }
         // A node that is not root cannot open a file with `perms = "444"` for writing.
         let metadata = file.metadata()?;
@@ -201,7 +236,7 @@ fn write(task: &TaskContext, path: &Path, contents: &[u8], access: FileAccess) -
         file.write_all_at(contents, 0)?;
         file.set_len(contents.len() as u64)
     };
-    fill().map(|()| true).inspect_err(|_| {
+    fill().map(|()| Some(file)).inspect_err(|_| {
         if is_new {
             drop(entry.remove());
         }

@@ -203,11 +203,13 @@ impl TaskRunner {
         let (task, assignment) = (Arc::clone(task), Arc::clone(&assignments.borrow()));
         *last = Some(Arc::clone(&assignment));
         let assignment = self.of.before_purge.lock().clone().unwrap_or(assignment);
-        let known = self.of.board.borrow().live[&self.name].template_digests.clone();
+        let mut history = templates::TemplateHistory {
+            digests: self.of.board.borrow().live[&self.name].template_digests.clone(),
+            has_run: self.of.read(&|board| board.task(&self.name).started_run > 0),
+        };
         let rendering = task::blocking(move || {
-            let mut digests = known;
-            let rendered = templates::render(&task, &assignment, &mut digests);
-            (rendered, digests)
+            let rendered = templates::render(&task, &assignment, &mut history);
+            (rendered, history.digests)
         });
         let (rendered, digests) = rendering.await;
         self.of

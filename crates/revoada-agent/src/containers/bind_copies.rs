@@ -151,6 +151,8 @@ impl CopiedFile {
         let mut file = entry.create()?;
         let written = file.write_all(content);
         let written = written.and_then(|()| Ok(fs::fchmod(&file, Mode::from_raw_mode(self.mode))?));
+        // A file that a power loss has cut short would stay so.
+        let written = written.and_then(|()| file.sync_data());
         written.inspect_err(|_| drop(entry.remove()))
     }
 }

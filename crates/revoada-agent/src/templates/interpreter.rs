@@ -276,6 +276,7 @@ impl<'a> TemplateRun<'a> {
             FunctionBody::FirstThatIs(_) => return Ok(values.pop().unwrap_or(GoValue::Nil)),
             FunctionBody::Lookup(apply) => return apply(&values),
             FunctionBody::Source(apply) => {
+                self.sources.is_read.set(true);
                 self.spend(self.sources.assignment.services.len() + self.sources.assignment.variables.len())?;
                 apply(self.sources, &values)?
             }

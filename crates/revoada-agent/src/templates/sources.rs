@@ -1,6 +1,6 @@
 //! The data that a task's templates read: its environment, its variables, and the services of its namespace.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -24,6 +24,8 @@ pub(super) struct TemplateSources<'a> {
     paths: [String; 4],
     /// The variables and keys that templates asked for, and that do not exist.
     pub missing: RefCell<BTreeSet<String>>,
+    /// A template has read something here, so its text may differ from one rendering to the next.
+    pub is_read: Cell<bool>,
     /// The end of the time for rendering.
     pub deadline: Instant,
 }
@@ -48,6 +50,7 @@ impl<'a> TemplateSources<'a> {
                 JOBS_PATH.into(),
             ],
             missing: RefCell::default(),
+            is_read: Cell::default(),
             deadline: Instant::now() + RENDER_TIME_MAX,
         }
     }

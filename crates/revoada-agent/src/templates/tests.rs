@@ -62,7 +62,7 @@ fn sample(template: Value) -> SampleTask {
 /// Returns the result of a template, what it misses, or its error.
 fn rendered(text: &str) -> String {
     let sample = sample(json!({"EmbeddedTmpl": text, "DestPath": "local/x"}));
-    match render(&sample.task, &assignment("s3"), &mut Vec::new()) {
+    match render(&sample.task, &assignment("s3"), &mut TemplateHistory::default()) {
         Ok(RenderedTemplates::Written { .. }) => sample.read("t/local/x"),
         Ok(RenderedTemplates::Missing(names)) => format!("missing {}", names.join(" ")),
         Err(error) => error.message,
@@ -147,7 +147,7 @@ fn a_timestamp_has_every_element_of_a_go_layout() {
         let spec = json!({"Templates": [{"EmbeddedTmpl": text, "DestPath": "local/x"}]});
         let sample = SampleTask::changed(spec, |_, allocation| allocation.create_ns = create_ns);
         assert!(
-            render(&sample.task, &assignment("s3"), &mut Vec::new()).is_ok(),
+            render(&sample.task, &assignment("s3"), &mut TemplateHistory::default()).is_ok(),
             "{text}"
         );
         sample.read("t/local/x")
@@ -245,7 +245,7 @@ fn a_child_reads_the_variables_of_its_parent_and_gets_its_payload() {
             (job["ID"], job["ParentID"]) = ("web/dispatch-1".into(), "web".into());
         },
     );
-    render(&sample.task, &assignment(""), &mut Vec::new()).unwrap();
+    render(&sample.task, &assignment(""), &mut TemplateHistory::default()).unwrap();
     write_payload(&sample.task).unwrap();
     assert_eq!([sample.read("t/local/x"), sample.read("t/local/in/p")], ["ann{{", "hi"]);
 }
@@ -315,7 +315,7 @@ fn a_changed_file_keeps_its_inode_and_an_unchanged_one_is_not_reported() {
     let text = "# note\nexport P = {{ key `password` | toJSON }}\nQ=a b 'c#' # d\n";
     let sample =
         sample(json!({"EmbeddedTmpl": text, "DestPath": "${NOMAD_SECRETS_DIR}/e", "Envvars": true, "Perms": "400"}));
-    let run = |password| match render(&sample.task, &assignment(password), &mut Vec::new()).unwrap() {
+    let run = |password| match render(&sample.task, &assignment(password), &mut TemplateHistory::default()).unwrap() {
         RenderedTemplates::Written { changed, env, .. } => (changed, env),
         missing @ RenderedTemplates::Missing(_) => panic!("{missing:?}"),
     };
@@ -345,7 +345,7 @@ fn sources_and_destinations_stay_in_the_allocations_folder() {
         ("../alloc/x", "alloc/x"),
     ] {
         let sample = sample(json!({"EmbeddedTmpl": "a", "DestPath": path}));
-        render(&sample.task, &assignment(""), &mut Vec::new()).unwrap();
+        render(&sample.task, &assignment(""), &mut TemplateHistory::default()).unwrap();
         assert_eq!(sample.read(place), "a");
     }
     for (template, reason) in [
@@ -357,7 +357,7 @@ fn sources_and_destinations_stay_in_the_allocations_folder() {
         let sample = sample(template);
         std::fs::write(sample.top.path().join("host"), "a").unwrap();
         symlink(sample.top.path(), sample.path("t/local/out")).unwrap();
-        let error = render(&sample.task, &assignment(""), &mut Vec::new()).unwrap_err();
+        let error = render(&sample.task, &assignment(""), &mut TemplateHistory::default()).unwrap_err();
         assert!(error.message.contains(reason) && !error.is_recoverable, "{error}");
         assert!(!sample.top.path().join("x").exists());
     }

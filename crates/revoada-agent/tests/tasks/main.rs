@@ -524,6 +524,26 @@ tests! {
         assert_eq!(bench.line(id, 1).await, ["two"]);
     }
 
+    async fn an_edited_copy_outlasts_restarts_of_its_agent_and_of_its_task(bench) {
+        let own = json!({"EmbeddedTmpl": "given\n", "DestPath": "local/own", "Splay": 0});
+        let text = r#"{{ with nomadVar "nomad/jobs" }}{{ .v }}{{ end }}"#;
+        let variable = json!({"EmbeddedTmpl": text, "DestPath": "local/v", "Splay": 0});
+        let set = |bench: &mut AgentBench, value: &str| {
+            let (key, items) = (NamespacedName::new("default", "nomad/jobs"), [("v".to_owned(), value.to_owned())].into());
+            bench.assignment.variables = vec![JobVariable { key, items, ..Default::default() }.into()];
+            bench.assign();
+        };
+        set(bench, "one");
+        let script = "cat local/v >> local/own; tail -n 1 local/own; echo; exec sleep 100";
+        let id = bench.run("service", &[task("t", script, json!({"Templates": [own, variable]}))]);
+        assert_eq!(bench.line(id, 0).await, ["one"]);
+        bench.until(id, |state| state.status == Running).await;
+        bench.agent.detach().await;
+        bench.resume().await;
+        set(bench, "two");
+        assert_eq!(bench.line(id, 1).await, ["onetwo"]);
+    }
+
     async fn an_edited_file_outlasts_an_error_of_another_template(bench) {
         let own = json!({"EmbeddedTmpl": "given", "DestPath": "local/own", "ChangeMode": "noop"});
         let text = r#"{{ with nomadVar "nomad/jobs" }}{{ .v }}{{ end }}"#;
