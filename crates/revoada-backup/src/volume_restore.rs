@@ -194,15 +194,24 @@ impl BackupNode {
             .get::<VolumeRecord>(&planned.volume)
             .filter(|_| !request.may_replace)
         {
+            let (name, home) = (&replaced.key.name, &replaced.node_name);
+            let to = state
+                .get::<WorkNode>(&planned.to)
+                .filter(|to| to.id != replaced.key.node);
+            let effect = match to.map(|to| &to.name) {
+                None => format!("will replace all files of the volume {name:?} on {home}"),
+                Some(to) => format!(
+                    "will become the volume {name:?} on {to}; {home} will delete its copy, with all that was written \
+                     since the backup"
+                ),
+            };
             let question = format!(
-                "the backup of {}{} will replace all files of the volume {:?} on {}, and its services will restart",
+                "the backup of {}{} {effect}, and the volume's services will restart",
                 backup.time(),
                 foreign
                     .as_ref()
                     .map(|origin| format!(" ({origin})"))
                     .unwrap_or_default(),
-                replaced.key.name,
-                replaced.node_name
             );
             let backup = backup.head.id.clone();
             return Ok(RestoreOutcome::Unconfirmed { backup, question });
