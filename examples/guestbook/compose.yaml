@@ -19,7 +19,7 @@ services:
     secrets: [db-password]
     volumes: ["db:/var/lib/postgresql/data"]
     healthcheck:
-      test: [CMD, pg_isready, -h, localhost]
+      test: [CMD, pg_isready, -h, localhost, -U, postgres]
       interval: 3s
     restart: always
 volumes:

@@ -17,7 +17,7 @@ spec:
             - { name: POSTGRES_PASSWORD_FILE, value: /etc/guestbook/password }
             - { name: PGDATA, value: /var/lib/postgresql/data/pgdata }
           readinessProbe:
-            exec: { command: [pg_isready, -h, localhost] }
+            exec: { command: [pg_isready, -h, localhost, -U, postgres] }
           volumeMounts:
             - { name: data, mountPath: /var/lib/postgresql/data }
             - { name: password, mountPath: /etc/guestbook }
