@@ -50,6 +50,17 @@ pub(super) fn volumes_of(group: &TaskGroup, index: u32) -> BTreeSet<String> {
     volumes
 }
 
+impl TaskGroup {
+    /// Returns the names of the volumes of which its replicas do not each get their own.
+    pub fn volumes_shared_by_replicas(&self) -> Vec<String> {
+        let (first, second) = (volumes_of(self, 0), volumes_of(self, 1));
+        let named = first
+            .intersection(&second)
+            .filter_map(|one| one.strip_prefix(NAMED_VOLUME));
+        named.map(str::to_owned).collect()
+    }
+}
+
 /// Returns the named volumes and the paths of the node in which the containers of a group keep data, with their variables.
 pub(super) fn data_patterns(group: &TaskGroup) -> BTreeSet<String> {
     let mut volumes = BTreeSet::new();

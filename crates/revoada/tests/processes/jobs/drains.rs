@@ -87,6 +87,23 @@ async fn one_of_three_voters_is_drained_restored_and_gets_its_replica_back() {
 }
 
 #[tokio::test]
+async fn a_drain_that_waits_warns_while_another_voter_is_drained() {
+    let mut rig = JobsRig::prepare("quorum-3m", 3);
+    rig.start().await;
+    let warns = |node: usize| {
+        let output = rig
+            .command(node, &["drain", rig.cluster.nodes[node].name(), "--wait"])
+            .output();
+        printed(&output.unwrap()).contains("are drained and still vote")
+    };
+    assert!(!warns(0));
+    until("the second drain warns", PATIENCE, async || {
+        warns(1).then_some(()).ok_or("it does not".to_owned())
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn a_drain_that_waits_fails_while_another_voter_is_down() {
     let mut rig = JobsRig::prepare("quorum-3m", 3);
     rig.start().await;

@@ -50,6 +50,36 @@ async fn two_projects_in_folders_of_the_same_name_are_not_merged() {
 }
 
 #[tokio::test]
+async fn a_file_that_repeats_a_service_in_a_job_of_its_own_gets_a_warning() {
+    let mut rig = JobsRig::prepare("solo", 1);
+    rig.start().await;
+    rig.file("compose.yaml", "{name: shop, services: {web: {image: localhost/a}}}");
+    for (service, is_warned) in [("web", true), ("other", false)] {
+        let text = format!("{{name: prod, services: {{{service}: {{image: localhost/b}}}}}}");
+        rig.file("prod.yaml", &text);
+        let apply = ["apply", "--dry-run", "-f", "compose.yaml", "-f", "prod.yaml"];
+        let output = printed(&rig.command(0, &apply).output().unwrap());
+        assert!(output.contains("Job/prod"), "{output}");
+        assert_eq!(output.contains("both jobs run a service"), is_warned, "{output}");
+    }
+}
+
+#[tokio::test]
+async fn a_second_replica_on_a_named_volume_gets_a_warning() {
+    let mut rig = JobsRig::prepare("solo", 1);
+    rig.start().await;
+    for (name, volume, is_warned) in [("named", "rows:/data", true), ("anonymous", "/data", false)] {
+        let service = json!({"image": "localhost/pg", "scale": 0, "volumes": [volume]});
+        let project = json!({"name": name, "services": {"db": service}, "volumes": {"rows": {}}});
+        rig.file("compose.yaml", &project.to_string());
+        rig.revoada(0, &["apply", "-f", "compose.yaml"]);
+        let output = rig.revoada(0, &["job", "scale", name, "2"]);
+        assert_eq!(output.contains("share the volume named_rows"), is_warned, "{output}");
+        assert_eq!(output.contains("share the volume"), is_warned, "{output}");
+    }
+}
+
+#[tokio::test]
 async fn a_port_leads_a_check_neither_to_another_machine_nor_to_another_program() {
     let mut rig = JobsRig::prepare("solo", 1);
     rig.start().await;

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use clap::Args;
 use revoada_core::error::ErrorKind;
-use revoada_core::text::shell_word;
+use revoada_core::roles::{MemberLiveness, NodeState};
+use revoada_core::text::{enumerated, shell_word};
 use revoada_store::admin::departure::Departure;
 use revoada_store::admin::{ClusterStatus, GrantedRoleRequest, RoleRequest};
 use serde::Serialize;
@@ -14,7 +15,7 @@ use super::role_request::{self, OfNode};
 use super::volume::evacuate;
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
-use crate::output::note;
+use crate::output::{note, printable};
 
 /// Moves the work off a node, before its machine is rebooted
 #[derive(Debug, Args)]
@@ -85,7 +86,11 @@ pub async fn run(context: &CommandContext, arguments: &DrainArguments) -> Comman
         // The wait may take an hour, and another voter may fail meanwhile.
         refuse_loss_of_majority(&status?, node)?;
         let stayed = allocations::wait_until_empty(context, node).await?;
-        refuse_loss_of_majority(&context.find().await?.status, node)?;
+        let status = context.find().await?.status;
+        refuse_loss_of_majority(&status, node)?;
+        if let Some(warning) = shared_risk(&status, node) {
+            context.out.warn(&warning);
+        }
         stayed
     } else {
         allocations::note_allocations(context, node).await
@@ -104,6 +109,21 @@ pub async fn run(context: &CommandContext, arguments: &DrainArguments) -> Comman
 fn keeps_vote(status: &ClusterStatus, node: &str) -> bool {
     let mut named = status.nodes.iter().filter(|one| one.name == node);
     named.any(|one| status.is_irreplaceable_voter(one))
+}
+
+/// Returns a warning if the majority needs one of the drained voters, which may all be about to reboot.
+fn shared_risk(status: &ClusterStatus, node: &str) -> Option<String> {
+    let voters = status.nodes.iter().filter(|one| one.voter);
+    let drained = voters.filter(|one| one.state == NodeState::Draining && one.membership != MemberLiveness::Dead);
+    let names: Vec<String> = drained.map(|one| printable(&one.name)).collect();
+    let is_risk = names.len() > 1 && names.len() as u64 > status.cluster.redundancy.survives;
+    (is_risk && keeps_vote(status, node)).then(|| {
+        format!(
+            "{} are drained and still vote, so the cluster loses its majority if they are down together; reboot and \
+             restore one at a time",
+            enumerated(&names)
+        )
+    })
 }
 
 fn refuse_loss_of_majority(status: &ClusterStatus, node: &str) -> Result<(), CliError> {

@@ -87,18 +87,26 @@ impl ComposeDocument {
             return Ok(false);
         }
         let (own, other) = (self.folder()?, later.folder()?);
-        let is_known = |name: &str| {
-            self.sources
-                .iter()
-                .flat_map(ComposeSource::services)
-                .any(|own| own == name)
-        };
         // Such as `deploy/production.yaml`, which changes only the image of a service.
         let changes_services = other.starts_with(&own)
             && later.paths[0].file_name() != self.paths[0].file_name()
             && !DEFAULT_NAMES.contains(&stem(&later.paths[0]))
-            && later.sources.iter().flat_map(ComposeSource::services).all(is_known);
+            && later.services().all(|name| self.has_service(name));
         Ok(own == other || changes_services)
+    }
+
+    /// Returns a service of this project that a later file, in its folder or below, has too.
+    pub fn service_redefined_by<'a>(&self, later: &'a Self) -> Result<Option<&'a str>, CliError> {
+        let is_inside = later.folder()?.starts_with(self.folder()?);
+        Ok(later.services().find(|name| is_inside && self.has_service(name)))
+    }
+
+    fn services(&self) -> impl Iterator<Item = &str> {
+        self.sources.iter().flat_map(ComposeSource::services)
+    }
+
+    fn has_service(&self, name: &str) -> bool {
+        self.services().any(|own| own == name)
     }
 
     /// Returns true if it can only be meant to override another file.

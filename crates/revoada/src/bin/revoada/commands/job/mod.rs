@@ -15,13 +15,13 @@ pub mod input;
 pub mod job_variables;
 mod log_text;
 pub mod logs;
-mod network_notes;
 mod older_leader;
 pub mod one_off;
 mod placement;
 pub mod port_forward;
 mod rebalance;
 pub mod reports;
+mod resource_notes;
 pub mod rollback;
 pub mod rollout;
 pub mod runners;
@@ -39,6 +39,7 @@ use revoada::client::nomad_answers::{Job, JobChange, JobStub, NodeStub, Released
 use revoada_core::access::{AccessVerb, cluster_resource};
 use revoada_core::error::ErrorKind;
 use revoada_core::text::counted;
+use revoada_scheduler::JobDocument;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
@@ -266,6 +267,13 @@ fn group_of<'a>(job: &'a Job, given: Option<&str>) -> Result<&'a str, CliError> 
     Err(CliError::invalid(message).hint(printable(&format!("its groups are {}", names.join(", ")))))
 }
 
+/// Returns a volume that had one replica of a group at most, and has several with `count`.
+fn newly_shared_volume(job: &Value, group: &str, count: u32) -> Option<String> {
+    let job = JobDocument::parse(job.clone()).ok()?;
+    let group = job.group(group).filter(|group| group.count <= 1 && count > 1)?;
+    group.volumes_shared_by_replicas().into_iter().next()
+}
+
 async fn scale(context: &CommandContext, job: &NamedJob, words: &[String]) -> CommandOutcome {
     let (group, count) = match words {
         [count] => (None, count),
@@ -292,6 +300,12 @@ async fn scale(context: &CommandContext, job: &NamedJob, words: &[String]) -> Co
     })?;
     if whole.stop && !context.out.is_json() {
         note(format!("warning: the job stays stopped; {STARTS_AGAIN}"));
+    }
+    if let Some(volume) = newly_shared_volume(whole.json(), group, count) {
+        context.out.warn(&printable(&format!(
+            "replicas of {group} on one node now share the volume {volume}, which damages the files of most databases; \
+             to keep copies of a database, mirror its volume, and scale it back to 1"
+        )));
     }
     let failed = submit::unplaced(context, job, &answer).await;
     submit::warn_of_unplaced(job, &failed);

@@ -136,6 +136,7 @@ pub fn is_work_kind(group: &str, kind: &str) -> bool {
         (systemd::GROUP, kind) => kind != systemd::DROP_IN,
         ("", "Pod" | "ReplicationController")
         | ("" | "apps", "Deployment" | "StatefulSet" | "DaemonSet" | "ReplicaSet")
+        | ("extensions", "Deployment" | "DaemonSet" | "ReplicaSet")
         | ("" | "batch", "Job" | "CronJob") => true,
         _ => false,
     }

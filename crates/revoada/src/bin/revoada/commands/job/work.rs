@@ -9,7 +9,7 @@ use revoada_jobspec::PodJob;
 
 use super::compose_cluster;
 use super::input::{PreparedJob, is_job_file, prepare_job_file};
-use super::network_notes::{self, is_networking};
+use super::resource_notes;
 use super::runners::{WorkRunners, is_work};
 use crate::commands::apply::ApplyArguments;
 use crate::commands::files::{ComposeInputFile, InputDocuments};
@@ -53,7 +53,11 @@ impl AppliedWork {
             context.out.warn(&printable(&warning));
         }
         let mut work = Self::default();
-        if compose.is_empty() && !resources.iter().any(|one| is_work(one) || is_networking(one)) {
+        if compose.is_empty()
+            && !resources
+                .iter()
+                .any(|one| is_work(one) || resource_notes::is_known(one))
+        {
             work.steps.push(ApplyStep::Resources(resources));
             return Ok(work);
         }
@@ -67,6 +71,7 @@ impl AppliedWork {
             return Err(CliError::invalid(message).hint("give the variables defaults in the job file"));
         }
         refuse_shared_projects(&compose, arguments)?;
+        warn_of_unmerged_overrides(context, &compose)?;
         for pod in resources
             .iter()
             .filter(|one| runners.has_jobs() && is_work(one) && !runners.leave_idle(one))
@@ -77,7 +82,7 @@ impl AppliedWork {
             work.has_pods = true;
         }
         for resource in resources.iter().filter(|_| runners.has_jobs()) {
-            for warning in network_notes::warnings(resource, runners.pod_support()) {
+            for warning in resource_notes::warnings(resource, runners.pod_support()) {
                 note(printable(&format!("warning: {}: {warning}", resource.reference)));
             }
         }
@@ -120,6 +125,24 @@ impl AppliedWork {
     pub fn is_idle(&self, result: &AppliedResource) -> bool {
         self.idle.contains(&(result.group.clone(), result.kind.clone()))
     }
+}
+
+/// Warns of each file that becomes a job of its own, although it looks like an override of an earlier one.
+fn warn_of_unmerged_overrides(context: &CommandContext, compose: &[ComposeInputFile]) -> Result<(), CliError> {
+    for (at, later) in compose.iter().enumerate() {
+        for earlier in &compose[..at] {
+            if let Some(service) = earlier.document.service_redefined_by(&later.document)? {
+                context.out.warn(&printable(&format!(
+                    "{} is not merged with {}, so both jobs run a service {service}; to merge them, name each file with -f \
+                     and pass --project-name",
+                    later.document.described(),
+                    earlier.document.described(),
+                )));
+                break;
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Refuses two Compose files of one project that were not merged: the second would replace the job of the first.
