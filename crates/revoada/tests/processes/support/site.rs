@@ -5,6 +5,7 @@ use std::io::Write as _;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
+use std::time::{Duration, Instant};
 
 use revoada::client::{Client, ClientOptions, Endpoint};
 use revoada::store::admin::{ClusterStatus, NodeStatus};
@@ -112,9 +113,14 @@ impl Machine {
         self.does(&[&["join-token", "create"], options].concat(), "")
     }
 
+    /// Kills the node, and waits until its last thread has ended and so has released the folder.
     pub fn kill(&self) {
-        if let Some(pid) = pid_in(&self.folder) {
-            let _ = kill_process(pid, Signal::KILL);
+        let Some(pid) = pid_in(&self.folder) else { return };
+        let _ = kill_process(pid, Signal::KILL);
+        let has_ended = |status: String| status.contains("State:\tZ") && status.contains("Threads:\t1\n");
+        let (file, began) = (format!("/proc/{}/status", pid.as_raw_nonzero()), Instant::now());
+        while !fs::read_to_string(&file).map_or(true, has_ended) && began.elapsed() < PATIENCE {
+            std::thread::sleep(Duration::from_millis(5));
         }
     }
 
