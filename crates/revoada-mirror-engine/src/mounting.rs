@@ -4,7 +4,7 @@
 //! node runs them in helper processes.
 
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Seek as _, SeekFrom};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::Path;
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -77,6 +77,19 @@ fn mount_ext4(device: &Path, point: &Path) -> io::Result<()> {
     rustix::mount::mount(device, point, "ext4", MountFlags::NODEV, c"errors=remount-ro").doing("mount the volume")
 }
 
+/// Attaches a loop device of the same size to the engine's FUSE file.
+fn attach(backing: &File) -> io::Result<system::LoopDevice> {
+    // Before Linux 6.17 the loop driver takes the size that the kernel has cached, which is 0 until somebody asks.
+    let file_bytes = backing.metadata().doing("read the size of the engine's FUSE file")?.len();
+    let device = system::attach_loop_device(backing, BLOCK_BYTES as u32).doing("attach a loop device")?;
+    let device_bytes = (&device.file).seek(SeekFrom::End(0))?;
+    if device_bytes != file_bytes {
+        let problem = format!("the loop device has {device_bytes} bytes instead of {file_bytes}");
+        return Err(io::Error::other(problem));
+    }
+    Ok(device)
+}
+
 /// Mounts the volume of an engine that is the writer, and finishes its growth.
 pub(crate) fn mount(folder: &Path) -> io::Result<MountOutcome> {
     let _lock = locked(folder, folder::MOUNT_LOCK)?;
@@ -100,8 +113,7 @@ pub(crate) fn mount(folder: &Path) -> io::Result<MountOutcome> {
     detach(folder);
     let point = folder.join(folder::MOUNT);
     fs::create_dir_all(&point)?;
-    let device = system::attach_loop_device(&backing, BLOCK_BYTES as u32)
-        .doing("attach a loop device, which needs Linux 5.8 or later")?;
+    let device = attach(&backing)?;
     mount_ext4(&device.path, &point)?;
     let mut growth_needs_remount = false;
     if ext4::can_grow(&device.file, size_bytes)? && ext4::grow_mounted(&device.path).is_err() {
