@@ -15,6 +15,7 @@
 //! | 5 | 0.6.0 | jobs; untrusted nodes, and permits for many machines |
 //! | 6 | 0.7.0 | the records of images, files and rollouts; `strategy.content` in the declaration |
 //! | 7 | 0.8.0 | the leader decides when a node can be removed; the records of volumes and of their transfers; the services and component settings of Kubernetes in the declaration |
+//! | 8 | 0.9.0 | no format: only members of 0.9.0 or newer are admitted |
 
 use std::fmt;
 
@@ -30,7 +31,7 @@ impl FeatureLevel {
     /// The level of a cluster that was bootstrapped before there were levels.
     pub const FIRST: Self = Self(0);
     /// The highest level that this version reads and writes.
-    pub const NEWEST: Self = Self(7);
+    pub const NEWEST: Self = Self(8);
     /// The level from which machines can join, and nodes can be removed.
     pub const JOINS: Self = Self(2);
     /// The level from which the declaration can be changed.
@@ -242,10 +243,10 @@ mod tests {
     fn a_newer_feature_level_is_refused_with_its_number() {
         let read = |text: &str| serde_json::from_str::<FeatureLevel>(text);
         assert_eq!(read("0").unwrap(), FeatureLevel::FIRST);
-        assert_eq!(read("7").unwrap(), FeatureLevel::NEWEST);
-        let refused = read("8").unwrap_err().to_string();
+        assert_eq!(read("8").unwrap(), FeatureLevel::NEWEST);
+        let refused = read("9").unwrap_err().to_string();
         assert!(
-            refused.contains("feature level 8, and this program supports up to 7"),
+            refused.contains("feature level 9, and this program supports up to 8"),
             "{refused}"
         );
     }
