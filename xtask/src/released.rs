@@ -17,6 +17,9 @@ pub const BESIDE_CHECKOUT: &str = "../shared/released";
 /// The name under which the manual runs a released program.
 pub const OLD_PROGRAM: &str = "revoada-old";
 
+/// The commit of the newest release, 0.8.0. Only it binds by its commands, and runs in clusters of mixed versions.
+const NEWEST: &str = "2e236c06";
+
 /// One released version.
 pub struct Release {
     pub commit: String,
@@ -40,7 +43,17 @@ pub fn all() -> Result<Vec<Release>> {
     Ok(releases)
 }
 
+/// Returns the newest release; none if its folder is missing.
+pub fn newest() -> Result<Option<Release>> {
+    Ok(all()?.into_iter().find(Release::is_newest))
+}
+
 impl Release {
+    /// Returns true for the release from which a cluster can be upgraded node by node.
+    pub fn is_newest(&self) -> bool {
+        self.commit == NEWEST
+    }
+
     /// Unpacks the program as [`OLD_PROGRAM`] into a folder of its own below `target`, and returns that folder.
     pub fn unpack_program(&self, target: &Path) -> Result<PathBuf> {
         let folder = target.join("xtask/released").join(&self.commit);

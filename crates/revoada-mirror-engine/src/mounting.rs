@@ -80,7 +80,10 @@ fn mount_ext4(device: &Path, point: &Path) -> io::Result<()> {
 /// Attaches a loop device of the same size to the engine's FUSE file.
 fn attach(backing: &File) -> io::Result<system::LoopDevice> {
     // Before Linux 6.17 the loop driver takes the size that the kernel has cached, which is 0 until somebody asks.
-    let file_bytes = backing.metadata().doing("read the size of the engine's FUSE file")?.len();
+    let file_bytes = backing
+        .metadata()
+        .doing("read the size of the engine's FUSE file")?
+        .len();
     let device = system::attach_loop_device(backing, BLOCK_BYTES as u32).doing("attach a loop device")?;
     let device_bytes = (&device.file).seek(SeekFrom::End(0))?;
     if device_bytes != file_bytes {

@@ -53,7 +53,7 @@ Markers in a page:
   ```console needs=\"a clone of this repository\"
                            runs in this checkout, in `cargo xtask test --long`
   ```console needs=\"revoada-old\"
-                           runs once with each program in ../shared/released
+                           runs with the newest release in ../shared/released
   ```console test=\"NAME\"   the function NAME reads the page and runs the block
   $ revoada …  # fails     the command must exit with a non-zero code
   a line without `$ `      the command above it must print this line
@@ -162,7 +162,7 @@ fn check_pages(binary: &Path, peers: Option<&Path>, names: &[String]) -> Result<
     Ok(report)
 }
 
-/// Runs the blocks of a page. Those that need an old program run apart from the others, once for each released version.
+/// Runs the blocks of a page. Those that need an old program run apart from the others, with the newest release.
 fn run_blocks(
     page: &SourceFile,
     blocks: Vec<ConsoleBlock>,
@@ -170,18 +170,14 @@ fn run_blocks(
     peers: Option<&Path>,
     report: &mut DocsReport,
 ) -> Result<()> {
-    let releases = released::all()?;
-    let has_releases = !releases.is_empty() && cargo::on_path("zstd").is_some();
+    let release = released::newest()?.filter(|_| cargo::on_path("zstd").is_some());
     let (upgrades, others): (Vec<_>, Vec<_>) = blocks
         .into_iter()
-        .partition(|block| has_releases && block.needs.as_deref() == Some(OLD_PROGRAM));
+        .partition(|block| release.is_some() && block.needs.as_deref() == Some(OLD_PROGRAM));
     if !others.is_empty() {
         run_page(page, &others, binary, peers, report)?;
     }
-    if upgrades.is_empty() {
-        return Ok(());
-    }
-    for release in releases {
+    if let Some(release) = release.filter(|_| !upgrades.is_empty()) {
         let programs = release.unpack_program(&cargo::target()?)?;
         let page = SourceFile {
             path: format!("{}@{}", page.path, release.commit),

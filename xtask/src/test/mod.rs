@@ -32,7 +32,7 @@ use plan::{
     UNIT_TESTS, WITHOUT_TEST_FEATURES,
 };
 use report::{NotRun, TestRunReport, TestRunStep};
-use suites::{BridgedSystem, CargoSuites};
+use suites::CargoSuites;
 
 /// Installs the machine's own programs that tests of real processes use, where that is possible.
 pub fn install_tools() {
@@ -53,14 +53,14 @@ pub const PEERS: &str = "REVOADA_PEERS";
 /// Lists every step with the builds that it needs.
 fn selectable_steps() -> Result<Vec<SelectableStep>> {
     use Prerequisite::{Peers, ReleaseProgram, TestProgram};
-    let (usual, long) = (Some(TestRunLength::Usual), Some(TestRunLength::Long));
+    let long = Some(TestRunLength::Long);
     let mut steps = Vec::new();
     let mut add = |names: &[&str], only_in, needs: &'static [Prerequisite]| {
         let names = names.iter().map(|name| (*name).to_owned());
         steps.extend(names.map(|name| SelectableStep { name, only_in, needs }));
     };
     add(&[FORMAT, TIDY, scripts::STEP, CARGO_DENY, CLIPPY, COMPILING], None, &[]);
-    add(&[WITHOUT_TEST_FEATURES], usual, &[]);
+    add(&[WITHOUT_TEST_FEATURES], long, &[]);
     add(&[BUILD_PEERS], None, &[Peers]);
     add(&[UNIT_TESTS, DOCUMENTATION_TESTS, SIMULATION], None, &[]);
     add(&[INTEGRATION_TESTS, ONE_AT_A_TIME], None, &[Peers, ReleaseProgram]);
@@ -98,7 +98,6 @@ pub fn run(plan: &TestRunPlan) -> Result<bool> {
     dependencies(&mut report, &target)?;
     let mut suites = CargoSuites {
         length,
-        began,
         target,
         not_run: std::env::temp_dir().join(format!("revoada-not-run-{}", std::process::id())),
         peers: None,
@@ -146,8 +145,7 @@ fn usual_steps(report: &mut TestRunReport, suites: &CargoSuites) -> Result<()> {
         |report| {
             suites.clippy(report)?;
             suites.simulation(report)?;
-            suites.documentation(report)?;
-            without_test_features(report, suites)
+            suites.documentation(report)
         },
     )
 }
@@ -155,29 +153,30 @@ fn usual_steps(report: &mut TestRunReport, suites: &CargoSuites) -> Result<()> {
 /// Runs the steps of CI that wait much. Those that run one test at a time share three lanes of similar length.
 fn waiting_steps(report: &mut TestRunReport, suites: &CargoSuites) -> Result<()> {
     suites.integration(report)?;
-    let machines = |report: &mut TestRunReport| {
-        suites.bridges(report, BridgedSystem::Machine)?;
+    let peers = |report: &mut TestRunReport| {
+        suites.bridges(report)?;
         etcds_own_tests(report, suites)
     };
-    let servers = |report: &mut TestRunReport| suites.bridges(report, BridgedSystem::Server);
-    let others = |report: &mut TestRunReport| {
-        as_a_user(report, suites)?;
-        suites.units(report)
-    };
-    side_by_side(report, machines, |report| side_by_side(report, servers, others))
+    side_by_side(report, peers, |report| {
+        side_by_side(
+            report,
+            |report| as_a_user(report, suites),
+            |report| suites.units(report),
+        )
+    })
 }
 
 /// Runs all tests, and the long ones. Many of those measure times, so each has the machine for itself.
 fn long_steps(report: &mut TestRunReport, suites: &CargoSuites) -> Result<()> {
     tools::install_missing(tools::LONG_TOOLS);
     suites.clippy(report)?;
+    without_test_features(report, suites)?;
     suites.units(report)?;
     suites.documentation(report)?;
     suites.simulation(report)?;
     suites.integration(report)?;
     suites.alone(report)?;
-    suites.bridges(report, BridgedSystem::Machine)?;
-    suites.bridges(report, BridgedSystem::Server)?;
+    suites.bridges(report)?;
     as_a_user(report, suites)?;
     side_by_side(
         report,

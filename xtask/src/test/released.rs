@@ -1,5 +1,5 @@
-//! The program that was built, against released versions: it opens what they stored, and still has their commands, flags
-//! and JSON fields.
+//! The program that was built, against released versions: it opens what each of them stored, and still has the commands,
+//! flags and JSON fields of the newest.
 //!
 //! The scripts that judge are beside the checkout, with the released versions.
 
@@ -9,32 +9,74 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result};
 
 use super::report::{NotRun, TestRunReport};
-use super::step;
+use super::{step, tools};
 use crate::released::{self, BESIDE_CHECKOUT, Release};
 use crate::{cargo, peers};
 
-/// Runs both scripts for each released version. What is missing for one of them is reported as not run.
+/// The file of a release that holds a Compose application with its volumes.
+const APPLICATION_ARCHIVE: &str = "application.tar.zst";
+
+/// A promise that a release has made, and that a script checks.
+#[derive(Debug, Clone, Copy)]
+enum Promise {
+    Surface,
+    Files,
+    Application,
+}
+
+impl Promise {
+    fn all_of(release: &Release) -> impl Iterator<Item = Self> + use<> {
+        let has_application = release.folder.join(APPLICATION_ARCHIVE).exists();
+        let surface = release.is_newest().then_some(Self::Surface);
+        let application = has_application.then_some(Self::Application);
+        [surface, Some(Self::Files), application].into_iter().flatten()
+    }
+
+    fn step(self, Release { commit, .. }: &Release) -> String {
+        match self {
+            Self::Surface => format!("surface of {commit}"),
+            Self::Files => format!("files of {commit}"),
+            Self::Application => format!("application of {commit}"),
+        }
+    }
+
+    /// Returns the command that checks it, or what this machine lacks for that.
+    fn command(self, scripts: &Path, release: &Release, binary: &Path) -> Result<Command, String> {
+        let (interpreter, script, needs): (_, _, &[&str]) = match self {
+            Self::Surface => ("python3", "surface", &["python3"]),
+            Self::Files => ("python3", "open", &["python3", "zstd"]),
+            Self::Application => ("bash", "application", &["zstd", "podman", "runc", "restic", "curl"]),
+        };
+        missing(scripts, needs).map_or(Ok(()), Err)?;
+        let mut command = Command::new(interpreter);
+        command.arg(scripts.join(script));
+        match self {
+            Self::Surface => command.arg(binary).arg(release.folder.join("surface.json")),
+            Self::Files => command.args([binary, &etcdctl()?, &release.folder]),
+            Self::Application if !tools::is_root() => return Err("needs root".to_owned()),
+            Self::Application => command.arg("open").args([binary, &release.folder]),
+        };
+        Ok(command)
+    }
+}
+
+/// Checks the promises of each released version. What is missing for one of them is reported as not run.
 pub fn check(report: &mut TestRunReport, binary: &Path) -> Result<()> {
-    let released = cargo::root().join(BESIDE_CHECKOUT);
-    if let Some(reason) = missing(&released, &["python3"]) {
+    let scripts = cargo::root().join(BESIDE_CHECKOUT);
+    if let Some(reason) = missing(&scripts, &[]) {
         report.not_run.push(NotRun::new("released versions", reason));
         return Ok(());
     }
-    for version in released::all()? {
-        let [surface, files] = step_names(&version);
-        step(report, &surface, || {
-            let arguments = [binary, &version.folder.join("surface.json")];
-            judged(&released.join("surface"), &arguments)
-        })?;
-        if !report.wants(&files) {
-            continue;
-        }
-        let etcdctl = missing(&released, &["zstd"]).map_or_else(etcdctl, Err);
-        match etcdctl {
-            Ok(etcdctl) => step(report, &files, || {
-                judged(&released.join("open"), &[binary, &etcdctl, &version.folder])
-            })?,
-            Err(reason) => report.not_run.push(NotRun::new(files, reason)),
+    for release in released::all()? {
+        for promise in Promise::all_of(&release) {
+            let name = promise.step(&release);
+            if !report.wants(&name) {
+                continue;
+            }
+            match promise.command(&scripts, &release, binary) {
+                Ok(command) => step(report, &name, || judged(command))?,
+                Err(reason) => report.not_run.push(NotRun::new(name, reason)),
+            }
         }
     }
     Ok(())
@@ -42,11 +84,8 @@ pub fn check(report: &mut TestRunReport, binary: &Path) -> Result<()> {
 
 /// Returns the names of the steps of [`check`].
 pub fn steps() -> Result<Vec<String>> {
-    Ok(released::all()?.iter().flat_map(step_names).collect())
-}
-
-fn step_names(Release { commit, .. }: &Release) -> [String; 2] {
-    [format!("surface of {commit}"), format!("files of {commit}")]
+    let steps_of = |release: Release| Promise::all_of(&release).map(move |promise| promise.step(&release));
+    Ok(released::all()?.into_iter().flat_map(steps_of).collect())
 }
 
 fn etcdctl() -> Result<PathBuf, String> {
@@ -64,14 +103,12 @@ fn missing(released: &Path, programs: &[&str]) -> Option<String> {
 }
 
 /// Runs a script to its end: whether it succeeded, with the last line that it printed.
-fn judged(script: &Path, arguments: &[&Path]) -> Result<Result<String, String>> {
-    let output = Command::new("python3")
-        .arg(script)
-        .args(arguments)
+fn judged(mut script: Command) -> Result<Result<String, String>> {
+    let output = script
         .stdin(Stdio::null())
         .stderr(Stdio::inherit())
         .output()
-        .with_context(|| format!("cannot start {}", script.display()))?;
+        .with_context(|| format!("cannot start {script:?}"))?;
     let printed = String::from_utf8_lossy(&output.stdout);
     let verdict = printed.lines().last().unwrap_or("no result").to_owned();
     Ok(if output.status.success() {
@@ -83,8 +120,6 @@ fn judged(script: &Path, arguments: &[&Path]) -> Result<Result<String, String>> 
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
-
     use super::*;
 
     #[test]
@@ -99,14 +134,11 @@ mod tests {
 
     #[test]
     fn the_last_line_of_a_script_is_its_verdict() {
-        let folder = tempfile::tempdir().unwrap();
-        let script = folder.path().join("script");
-        fs::write(
-            &script,
-            "import sys\nprint('a')\nprint('b')\nsys.exit(int(sys.argv[1]))",
-        )
-        .unwrap();
-        let verdict = |code: &str| judged(&script, &[Path::new(code)]).unwrap();
+        let verdict = |code: &str| {
+            let mut script = Command::new("sh");
+            script.args(["-c", "echo a; echo b; exit $0", code]);
+            judged(script).unwrap()
+        };
         assert_eq!(verdict("0"), Ok("b".to_owned()));
         assert_eq!(verdict("1"), Err("b".to_owned()));
     }

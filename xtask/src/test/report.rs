@@ -11,10 +11,7 @@ use super::output::{LONG, TestOutcomes, TimedTestPart};
 use crate::etcd_suite::EtcdSuiteOutcome;
 
 /// Prefixes of the reasons of `#[ignore]` for tests that are left out on purpose, and run on demand.
-const ON_DEMAND: &[&str] = &[LONG, "measures:", "on demand:", OUT_OF_TIME];
-
-/// The prefix of the reason for tests that a slow machine has no time for.
-pub const OUT_OF_TIME: &str = "out of time:";
+const ON_DEMAND: &[&str] = &[LONG, "measures:", "on demand:"];
 
 /// Data that no registry serves, a toolchain that no package of the machine's brings in a known version, and released
 /// programs, which are too large for the repository: what needs one of them cannot be held against CI.

@@ -2,16 +2,15 @@
 
 use std::path::PathBuf;
 use std::process::Command;
-use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 
-use super::output::{self, TestOutcomes};
+use super::output::{self, LONG, TestOutcomes};
 use super::plan::{
     CLIPPY, COMPILING, DOCUMENTATION_TESTS, IGNORED, INTEGRATION_TESTS, ONE_AT_A_TIME, PLANTED_BUGS, SIMULATION,
     TestRunLength, UNIT_TESTS,
 };
-use super::report::{NotRun, OUT_OF_TIME, TestRunReport};
+use super::report::{NotRun, TestRunReport};
 use super::{BINARY, PEERS, lanes, needed_step, passed, step};
 use crate::{cargo, tidy};
 
@@ -39,26 +38,15 @@ const BUILD_ALL: [&str; 2] = ["--all-targets", "--no-run"];
 /// measure each other.
 const TESTS_AT_A_TIME: &str = "3";
 
-/// The prefix of the test targets of bridges, and those that start a systemd or an engine of containers.
+/// The prefix of the test targets of bridges.
 const BRIDGE_TESTS: &str = "bridge_";
-const MACHINE_BRIDGES: [&str; 2] = ["bridge_containers", "bridge_systemd"];
 
-/// After this time a run of CI begins no more tests of bridges: it has to end within an hour and a half on any machine.
-const BUDGET: Duration = Duration::from_secs(65 * 60);
-
-/// The kind of system behind a bridge. The tests of one kind run one at a time.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum BridgedSystem {
-    /// The machine's systemd or engine of containers.
-    Machine,
-    /// A server that the test starts.
-    Server,
-}
+/// The prefix of the tests of a bridge that every run has. The others are slow, and run only with `--long`.
+const BRIDGE_CONFORMANCE: &str = "conformance::";
 
 /// The settings that all runs of `cargo test` share.
 pub struct CargoSuites {
     pub length: TestRunLength,
-    pub began: Instant,
     /// The folder to build to.
     pub target: PathBuf,
     /// The file in which tests report that they did not run.
@@ -144,21 +132,24 @@ impl CargoSuites {
         self.targets(report, ONE_AT_A_TIME, &[PROCESS_TARGET], &TESTS_ALONE, test)
     }
 
-    /// Runs the tests of the bridges to one kind of system, for as long as there is time.
-    pub fn bridges(&self, report: &mut TestRunReport, system: BridgedSystem) -> Result<()> {
+    /// Runs the tests of the bridges, one at a time.
+    pub fn bridges(&self, report: &mut TestRunReport) -> Result<()> {
         for bridge in cargo::test_targets()? {
-            let is_machine = MACHINE_BRIDGES.contains(&bridge.as_str());
-            if !bridge.starts_with(BRIDGE_TESTS) || is_machine != (system == BridgedSystem::Machine) {
+            if !bridge.starts_with(BRIDGE_TESTS) {
                 continue;
             }
-            if self.length == TestRunLength::Usual && cargo::in_ci() && self.began.elapsed() > BUDGET {
-                let reason =
-                    format!("{OUT_OF_TIME} the time budget is spent; run cargo test --workspace --test {bridge}");
-                report.not_run.push(NotRun::new(bridge, reason));
-                continue;
-            }
+            let name = bridge_step(&bridge);
+            let filter: &[&str] = match self.length {
+                TestRunLength::Long => &[],
+                TestRunLength::Usual => {
+                    let left_out = format!("{name}, except its conformance suite");
+                    let reason = format!("{LONG} cargo xtask test --long");
+                    report.not_run.push(NotRun::new(left_out, reason));
+                    &[BRIDGE_CONFORMANCE]
+                }
+            };
             let test = |arguments: &[&str]| self.with_threads(arguments, "1");
-            self.targets(report, &bridge_step(&bridge), &[&bridge], &[], test)?;
+            self.targets(report, &name, &[&bridge], filter, test)?;
         }
         Ok(())
     }

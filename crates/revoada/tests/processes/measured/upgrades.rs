@@ -1,14 +1,13 @@
-//! Five nodes of a released version get the program under test one after the other, and go back, under load.
+//! Five nodes of the newest release get the program under test one after the other, and go back, under load.
 //!
-//! Every request has to be answered. That leaves out 0.1.0, which drops requests when it stops; the tests of mixed
-//! versions show that it loses no acknowledged write.
+//! Every request has to be answered.
 
 use std::path::PathBuf;
 
 use super::writer::SteadyWriter;
 use crate::released::local_cluster::names;
 use crate::released::mixed_cluster::{MixedCluster, UpgradeOrder};
-use crate::released::programs::{V0_1_0, released_programs};
+use crate::released::programs::newest_release;
 use crate::support::program;
 
 /// Names the number of times that all nodes are upgraded and go back.
@@ -16,14 +15,8 @@ const TIMES: &str = "REVOADA_UPGRADES";
 
 #[tokio::test]
 async fn five_nodes_are_upgraded_and_go_back_under_load() {
-    let mut programs = released_programs("upgrades of released versions without an unanswered request");
-    programs.retain(|(commit, _)| commit != V0_1_0);
-    if programs.is_empty() {
-        upgrade_and_go_back(program().into()).await;
-    }
-    for (_, released) in programs {
-        upgrade_and_go_back(released).await;
-    }
+    let released = newest_release("an upgrade of the newest release without an unanswered request");
+    upgrade_and_go_back(released.unwrap_or_else(|| program().into())).await;
 }
 
 async fn upgrade_and_go_back(released: PathBuf) {

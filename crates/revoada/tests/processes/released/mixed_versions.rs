@@ -1,4 +1,4 @@
-//! Clusters of each released version are upgraded node by node, and serve meanwhile.
+//! Clusters of the newest release are upgraded node by node, and serve meanwhile.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -10,7 +10,7 @@ use super::etcd_client::EtcdClient;
 use super::etcd_writer::EtcdWriter;
 use super::local_cluster::{LocalCluster, names};
 use super::mixed_cluster::{MixedCluster, UpgradeOrder};
-use super::programs::released_programs;
+use super::programs::newest_release;
 use crate::support::{Load, PATIENCE, program, until};
 
 /// Number of writes that each of the two APIs acknowledges in each mixture of versions.
@@ -87,14 +87,14 @@ async fn assert_keys_kept(cluster: &LocalCluster, acknowledged: &BTreeMap<String
 
 #[tokio::test]
 async fn a_released_cluster_is_upgraded_under_load_from_the_leader_on() {
-    for (_, released) in released_programs("an upgrade from the leader on") {
+    if let Some(released) = newest_release("an upgrade from the leader on") {
         upgrade_under_load(released, UpgradeOrder::LeaderFirst).await;
     }
 }
 
 #[tokio::test]
 async fn a_released_cluster_is_upgraded_under_load_with_the_leader_last() {
-    for (_, released) in released_programs("an upgrade with the leader last") {
+    if let Some(released) = newest_release("an upgrade with the leader last") {
         upgrade_under_load(released, UpgradeOrder::LeaderLast).await;
     }
 }
@@ -124,7 +124,7 @@ async fn assert_finish_refused_by(cluster: &LocalCluster, node: &str) {
 
 #[tokio::test]
 async fn an_upgrade_is_finished_by_an_operator_once_every_node_has_the_new_program() {
-    for (_, released) in released_programs("the end of an upgrade") {
+    if let Some(released) = newest_release("the end of an upgrade") {
         upgrade_and_finish(released).await;
     }
     let new = LocalCluster::new(program());
@@ -144,8 +144,7 @@ async fn upgrade_and_finish(released: PathBuf) {
     assert_eq!(written.code, Some(0), "{}", written.stderr);
     let before = mixed.cluster.status().await.unwrap();
     let revision = before["cluster"]["revision"].as_u64().unwrap();
-    // 0.1.0 reports no level.
-    let old_level = before["cluster"]["feature_level"].as_u64().unwrap_or(0);
+    let old_level = before["cluster"]["feature_level"].as_u64().unwrap();
     // The first node that commands ask is the last one to be upgraded.
     let last = "node-1".to_owned();
     let mut upgraded = Vec::new();
@@ -174,8 +173,8 @@ async fn upgrade_and_finish(released: PathBuf) {
             .cluster
             .status_when("the upgrade waits for the last node", |status| {
                 let is_dead = names(status, |node| node["membership"] == "dead") == [last.as_str()];
-                // A released node with feature levels answers itself, and knows of no level above its own.
-                let is_own_answer = old_level > 0 && !is_down && is_at_level(status, old_level, None);
+                // A released node answers itself, and knows of no level above its own.
+                let is_own_answer = !is_down && is_at_level(status, old_level, None);
                 (is_own_answer || is_at_level(status, old_level, Some(&[&last]))) && is_dead == is_down
             })
             .await;
@@ -212,10 +211,7 @@ async fn upgrade_and_finish(released: PathBuf) {
     mixed.cluster.program.clone_from(&mixed.released);
     mixed.cluster.output(&["start", &last], "").await;
     let log = mixed.cluster.folder().join("nodes").join(&last).join("node.log");
-    let refusal = match old_level {
-        0 => "unknown variant `RaiseLevel`".to_owned(),
-        _ => format!("the cluster has feature level {newest}, and this program supports up to {old_level}"),
-    };
+    let refusal = format!("the cluster has feature level {newest}, and this program supports up to {old_level}");
     until(
         "a node that went back names what it cannot read",
         PATIENCE,
@@ -226,10 +222,6 @@ async fn upgrade_and_finish(released: PathBuf) {
         },
     )
     .await;
-    // Later versions exit by themselves.
-    if old_level == 0 {
-        mixed.stop(&last).await;
-    }
     mixed.stopped(&last).await;
     mixed.upgrade(&last).await;
     mixed.cluster.fully_redundant().await;

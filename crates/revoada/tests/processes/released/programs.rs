@@ -10,9 +10,9 @@ use std::process::Command;
 
 use crate::support::left_out;
 
-/// The commit of version 0.1.0.
-pub const V0_1_0: &str = "43ec310";
-/// The commit of version 0.7.0.
+/// The commit of the newest release, 0.8.0. Only it runs in clusters of mixed versions.
+const NEWEST: &str = "2e236c06";
+/// The commit of version 0.7.0, whose program makes data that has to open.
 pub const V0_7_0: &str = "68dfed06";
 
 /// The folder with `COMMIT/revoada.zst` for each version, from the root of the checkout.
@@ -24,19 +24,9 @@ fn releases() -> PathBuf {
         .join(BESIDE_CHECKOUT)
 }
 
-/// Returns the commit and the program of every released version.
-pub fn released_programs(test: &str) -> Vec<(String, PathBuf)> {
-    let folders = fs::read_dir(releases()).into_iter().flatten().map(Result::unwrap);
-    let mut commits: Vec<String> = folders
-        .filter(|entry| entry.path().is_dir())
-        .map(|entry| entry.file_name().into_string().unwrap())
-        .collect();
-    if commits.is_empty() {
-        left_out(test, &format!("it needs {BESIDE_CHECKOUT}"));
-    }
-    commits.sort();
-    let with_program = |commit: String| released_program(test, &commit).map(|program| (commit, program));
-    commits.into_iter().filter_map(with_program).collect()
+/// Returns the program of the newest release.
+pub fn newest_release(test: &str) -> Option<PathBuf> {
+    released_program(test, NEWEST)
 }
 
 /// Returns the program of the version that was released from `commit`. It is unpacked once, into cargo's folder for tests.

@@ -11,7 +11,7 @@ use super::{SERVERS, STEADY_CLIENT, TestContainer, lacking, service};
 use crate::jobs::JobsRig;
 use crate::jobs::containers::with_podman;
 use crate::jobs::rig::{declare_steady, printed, succeeds};
-use crate::released::programs::{V0_7_0, released_program};
+use crate::released::programs::newest_release;
 use crate::support::{Hosts, PATIENCE, not_run, program, until};
 
 /// The mounts with which a container of busybox runs the machine's programs.
@@ -177,25 +177,24 @@ async fn a_postgresql_session_outlives_an_upgrade_of_both_nodes() {
 
 #[tokio::test]
 #[ignore = "long: cargo xtask test --long"]
-async fn containers_of_version_0_7_keep_running_and_reach_those_with_addresses() {
+async fn containers_of_the_newest_release_keep_running_and_reach_new_ones() {
     let test = "jobs::network::programs";
     if let Some(why) = lacking(&[]) {
         return not_run(test, &why);
     }
-    let Some(released) = released_program(test, V0_7_0) else {
+    let Some(released) = newest_release(test) else {
         return;
     };
     let hosts = Hosts::new(3);
     let mut rig = JobsRig::prepare_on_as(&hosts, "quorum-3m", declare_steady);
     with_podman(&mut rig);
-    rig.cluster.cluster_file = rig.cluster.cluster_file.clone().at_level(FeatureLevel::CONTENT);
+    rig.cluster.cluster_file = rig.cluster.cluster_file.clone().at_level(FeatureLevel::up_to(7));
     fs::write(&rig.cluster.nodes[0].config.genesis, rig.cluster.cluster_file.render()).unwrap();
     for node in &mut rig.cluster.nodes {
         node.program = Some(released.display().to_string());
     }
     rig.start().await;
     let mut file = json!({"name": "shop", "services": {"db": service(1, SERVERS, json!({}))}});
-    // The new command would state the networks of `db`, which replaces it.
     let apply_as_before = |rig: &JobsRig, file: &serde_json::Value| {
         rig.file("compose.yaml", &file.to_string());
         let (apply, mut command) = (
