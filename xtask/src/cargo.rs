@@ -8,6 +8,7 @@ use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
+use test_machines::cache;
 
 use crate::shared_target;
 
@@ -23,17 +24,6 @@ pub fn root() -> PathBuf {
 /// Returns true in continuous integration.
 pub fn in_ci() -> bool {
     std::env::var_os("CI").is_some_and(|value| !value.is_empty() && value != "false" && value != "0")
-}
-
-/// The user's cache folder of this project; not made yet.
-pub fn cache() -> Result<PathBuf> {
-    let base = match std::env::var_os("XDG_CACHE_HOME").filter(|value| !value.is_empty()) {
-        Some(base) => PathBuf::from(base),
-        None => {
-            PathBuf::from(std::env::var_os("HOME").context("neither XDG_CACHE_HOME nor HOME is set")?).join(".cache")
-        }
-    };
-    Ok(base.join("revoada"))
 }
 
 /// Returns the folder that this run builds to: the user's choice; in CI the cache folder, so that the next clone finds

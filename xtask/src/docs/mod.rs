@@ -91,7 +91,7 @@ pub fn run(arguments: &DocsArguments) -> Result<bool> {
     }
     let peers = match std::env::var_os(test::PEERS) {
         Some(given) => PathBuf::from(given),
-        None => cargo::cache()?.join("peers").join("bin"),
+        None => test_machines::cache()?.join("peers").join("bin"),
     };
     let peers = peers.is_dir().then_some(peers);
     let report = check_pages(&binary, peers.as_deref(), &arguments.pages)?;

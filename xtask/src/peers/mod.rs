@@ -376,7 +376,7 @@ pub fn build(names: &[&str]) -> Result<PathBuf> {
 
 /// The same as [`build`], with peers of these versions only.
 pub fn build_versions(names: &[&str], versions: PeerVersions) -> Result<PathBuf> {
-    let peers = cargo::cache()?.join("peers");
+    let peers = test_machines::cache()?.join("peers");
     let bin = peers.join("bin");
     fs::create_dir_all(&bin).with_context(|| format!("cannot create {}", bin.display()))?;
     let wanted = |peer: &&PeerRecipe| names.is_empty() || names.iter().any(|name| peer.is_called(name));
@@ -388,12 +388,12 @@ pub fn build_versions(names: &[&str], versions: PeerVersions) -> Result<PathBuf>
 
 /// Returns a folder with the files of these packages of Debian, for a program that needs the libraries beside it.
 pub fn debian_files(packages: &[&str]) -> Result<PathBuf> {
-    debian::unpack(packages, None, &cargo::cache()?.join("peers").join(packages[0]))
+    debian::unpack(packages, None, &test_machines::cache()?.join("peers").join(packages[0]))
 }
 
 /// Returns a folder with the programs of these packages of conda-forge, apart from other versions among the peers.
 pub fn conda_programs(name: &str, packages: &[&str]) -> Result<PathBuf> {
-    let folder = cargo::cache()?.join("peers").join(name);
+    let folder = test_machines::cache()?.join("peers").join(name);
     conda::install(packages, &folder)?;
     Ok(folder.join("bin"))
 }

@@ -5,7 +5,6 @@
 
 mod failures;
 mod lanes;
-mod machine;
 mod output;
 mod packages;
 mod plan;

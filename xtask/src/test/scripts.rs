@@ -28,9 +28,10 @@ const CHECKS: [(&[&str], &str); 3] = [
 ];
 
 /// The folders whose scripts are checked.
-const FOLDERS: [&str; 4] = [
+const FOLDERS: [&str; 5] = [
     "crates/revoada/tests/processes/support/",
     "examples/",
+    "testing/machines/",
     "xtask/src/conformance/",
     "xtask/src/test/",
 ];

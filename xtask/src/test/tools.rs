@@ -3,10 +3,11 @@
 //! A test whose program is missing says so by itself and stands in the report; this only spares a person, or a fresh
 //! machine of CI, the reading of it. Nothing else of the machine is touched.
 
-use std::path::Path;
 use std::process::{Command, Stdio};
 use std::thread;
 use std::time::Duration;
+
+pub use test_machines::{is_root, is_there};
 
 /// A program or file that tests need.
 pub struct SystemTool {
@@ -98,19 +99,6 @@ pub fn install_missing(tools: &[SystemTool]) {
             packages.join(", ")
         );
     }
-}
-
-/// Returns true if a program is where root finds it.
-pub fn is_there(program: &str) -> bool {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let folders = std::env::split_paths(&path).chain(["/usr/sbin", "/sbin", "/usr/lib/cni"].map(Into::into));
-    folders.into_iter().any(|folder| folder.join(program).is_file())
-}
-
-/// Returns true if this process may change the machine.
-pub fn is_root() -> bool {
-    // The owner of a process's folder is its user.
-    std::fs::metadata(Path::new("/proc/self")).is_ok_and(|own| std::os::unix::fs::MetadataExt::uid(&own) == 0)
 }
 
 /// Updates the lists of packages, in a few attempts: apt waits for dpkg's lock, but not for that of the lists.

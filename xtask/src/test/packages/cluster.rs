@@ -1,32 +1,30 @@
 //! From the .deb to a cluster: what a user types on two bare machines, without a network beyond their wire.
 
 use std::path::Path;
-use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
+use test_machines::{Debian, Machine as _, SystemdMachine, Wire, wait_until};
 
 use crate::docs;
-use crate::test::machine::{BareMachine, Debian, Wire};
 
 /// The goal from a package to a running node.
 const INSTALL_GOAL: Duration = Duration::from_secs(10);
 const PATIENCE: Duration = Duration::from_secs(60);
-const PAUSE: Duration = Duration::from_millis(100);
 /// A copy of the program that no package owns.
 const LOOSE_PROGRAM: &str = "/srv/revoada";
 
 /// Runs the whole life of the package, with a summary: an error where something is not as it should be.
 pub fn check(deb: &Path, target: &Path) -> Result<Result<String, String>> {
     let wire = Wire::new()?;
-    let first = BareMachine::boot(&wire, 0, &Debian::BARE, target)?;
-    let second = BareMachine::boot(&wire, 1, &Debian::BARE, target)?;
+    let first = SystemdMachine::boot(&wire, 0, &Debian::BARE, target)?;
+    let second = SystemdMachine::boot(&wire, 1, &Debian::BARE, target)?;
     Ok(two_servers(&first, &second, deb).map_err(|error| format!("{error:#}")))
 }
 
 /// Types the commands of the pages that name this function.
-fn two_servers(first: &BareMachine, second: &BareMachine, deb: &Path) -> Result<String> {
+fn two_servers(first: &SystemdMachine, second: &SystemdMachine, deb: &Path) -> Result<String> {
     let [install, restart, change_user] = docs::commands_of("docs/install.md", "two_servers")?;
     let [init, join] = docs::commands_of("docs/machines.md", "two_servers")?;
     first.receive(deb)?;
@@ -63,7 +61,7 @@ fn two_servers(first: &BareMachine, second: &BareMachine, deb: &Path) -> Result<
 }
 
 /// A node that runs as another user can read the files that `join` writes as root.
-fn join_as_root(machine: &BareMachine) -> Result<()> {
+fn join_as_root(machine: &SystemdMachine) -> Result<()> {
     let commands = [
         "systemctl stop revoada",
         "rm /var/lib/revoada/directory.json",
@@ -82,7 +80,7 @@ fn join_as_root(machine: &BareMachine) -> Result<()> {
 }
 
 /// Runs the commands of a block in the folder with the package, and returns their output.
-fn typed(machine: &BareMachine, commands: &[String], input: &str) -> Result<String> {
+fn typed(machine: &SystemdMachine, commands: &[String], input: &str) -> Result<String> {
     let (limit, script) = (
         PATIENCE.as_secs().to_string(),
         format!("cd /srv\n{}", commands.join("\n")),
@@ -91,7 +89,7 @@ fn typed(machine: &BareMachine, commands: &[String], input: &str) -> Result<Stri
 }
 
 /// An upgrade leaves the node running, and a restart continues with its data.
-fn upgrade(machine: &BareMachine, package: &str, restart: &[String]) -> Result<()> {
+fn upgrade(machine: &SystemdMachine, package: &str, restart: &[String]) -> Result<()> {
     let process = || machine.does(&["systemctl", "show", "--value", "-p", "MainPID", "revoada"], "");
     let before = process()?;
     let reported = machine.does(&["dpkg", "-i", package], "")?;
@@ -105,7 +103,7 @@ fn upgrade(machine: &BareMachine, package: &str, restart: &[String]) -> Result<(
 }
 
 /// The data stays when the package is removed, and the next installation continues with it.
-fn remove(machine: &BareMachine, package: &str) -> Result<()> {
+fn remove(machine: &SystemdMachine, package: &str) -> Result<()> {
     machine.does(&["cp", "/usr/bin/revoada", LOOSE_PROGRAM], "")?;
     let reported = machine.does(&["dpkg", "--purge", "revoada"], "")?;
     ensure!(
@@ -121,7 +119,7 @@ fn remove(machine: &BareMachine, package: &str) -> Result<()> {
 
 /// `install` runs the node that the package has left, and `install --remove` stops it and leaves only its
 /// configuration and data.
-fn install_without_package(machine: &BareMachine) -> Result<()> {
+fn install_without_package(machine: &SystemdMachine) -> Result<()> {
     let find = "find /usr/local /etc -not -type d -name '*revoada*' -o -name hosts.toml";
     let installed = || typed(machine, &[find.to_owned()], "");
     let before = installed()?;
@@ -145,7 +143,7 @@ fn install_without_package(machine: &BareMachine) -> Result<()> {
 }
 
 /// Starts the second machine's node with the data that it has.
-fn rejoin(machine: &BareMachine) -> Result<()> {
+fn rejoin(machine: &SystemdMachine) -> Result<()> {
     let reported = machine.does(&["revoada", "join"], "")?;
     ensure!(
         reported.contains("joined as node-2"),
@@ -154,28 +152,20 @@ fn rejoin(machine: &BareMachine) -> Result<()> {
     wait_for_nodes(machine, 2)
 }
 
-fn is_active(machine: &BareMachine) -> Result<bool> {
+fn is_active(machine: &SystemdMachine) -> Result<bool> {
     let asked = machine.run(&["systemctl", "is-active", "--quiet", "revoada"], "")?;
     Ok(asked.is_success)
 }
 
 /// Waits until the machine sees so many nodes alive, with a leader.
-fn wait_for_nodes(machine: &BareMachine, count: usize) -> Result<()> {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
+fn wait_for_nodes(machine: &SystemdMachine, count: usize) -> Result<()> {
+    wait_until(&format!("{count} nodes are alive, with a leader"), PATIENCE, || {
         let output = machine.run(&["revoada", "status", "-o", "json"], "")?;
         let status: Value = serde_json::from_str(&output.printed).unwrap_or_default();
         let nodes = status["nodes"].as_array().map_or(&[][..], Vec::as_slice);
         let alive = nodes.iter().filter(|node| node["membership"] == "alive").count();
-        if alive == count && !status["cluster"]["leader"].is_null() {
-            return Ok(());
-        }
-        ensure!(
-            Instant::now() < deadline,
-            "{alive} of {count} nodes are alive: {}{}",
-            output.printed,
-            output.reported
-        );
-        thread::sleep(PAUSE);
-    }
+        let has_leader = !status["cluster"]["leader"].is_null();
+        ensure!(alive == count && has_leader, "{}{}", output.printed, output.reported);
+        Ok(())
+    })
 }

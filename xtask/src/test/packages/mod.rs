@@ -12,10 +12,11 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::Result;
+use test_machines::{Debian, SystemdMachine};
 
 use super::report::{NotRun, TestRunReport};
 use super::tools::{self, SystemTool};
-use super::{machine, needed_step, step};
+use super::{needed_step, step};
 use crate::package::{self, Architecture, BuiltPackages};
 
 // The names of the steps share a prefix, so that `--only packages` runs them all.
@@ -54,7 +55,7 @@ fn built_packages(report: &mut TestRunReport, target: &Path) -> Result<()> {
         return Ok(());
     };
     if report.wants(DEB) {
-        match machine::reason_not_to_boot(&machine::Debian::BARE) {
+        match SystemdMachine::reason_not_to_boot(&Debian::BARE) {
             Some(reason) => report.not_run.push(NotRun::new(DEB, reason)),
             None => step(report, DEB, || judged(cluster::check(&built.deb, target)))?,
         }

@@ -7,8 +7,8 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
+use test_machines::{Debian, Machine as _, SystemdMachine, Wire, output_of};
 
-use super::machine::{self, BareMachine, Debian, Wire};
 use super::report::{NotRun, TestRunReport};
 use super::step;
 use super::tools::{self, SystemTool};
@@ -20,14 +20,17 @@ pub const STEP: &str = "the tutorial";
 
 const SERVER: Debian = Debian {
     name: "debian-podman",
+    release: "bookworm",
     packages: "systemd-sysv,dbus,podman,runc,containernetworking-plugins,iptables,restic,curl",
 };
 const PYTHON: Debian = Debian {
     name: "debian-python",
+    release: "bookworm",
     packages: "python3,python3-psycopg2",
 };
 const POSTGRESQL: Debian = Debian {
     name: "debian-postgresql",
+    release: "bookworm",
     packages: "postgresql-15",
 };
 
@@ -53,7 +56,7 @@ pub fn check(report: &mut TestRunReport, program: &Path, target: &Path) -> Resul
         return Ok(());
     }
     tools::install_missing(&[SystemTool::new("debootstrap", "debootstrap")]);
-    if let Some(reason) = machine::reason_not_to_boot(&SERVER) {
+    if let Some(reason) = SystemdMachine::reason_not_to_boot(&SERVER) {
         report.not_run.push(NotRun::new(STEP, reason));
         return Ok(());
     }
@@ -64,7 +67,7 @@ pub fn check(report: &mut TestRunReport, program: &Path, target: &Path) -> Resul
 
 fn on_new_servers(program: &Path, target: &Path) -> Result<String> {
     let wire = Wire::new()?;
-    let boot = |number| BareMachine::boot(&wire, number, &SERVER, target);
+    let boot = |number| SystemdMachine::boot(&wire, number, &SERVER, target);
     let mut servers = [boot(0)?, boot(1)?, boot(2)?];
     pack_images(servers[0].shared())?;
     for server in &servers {
@@ -73,7 +76,7 @@ fn on_new_servers(program: &Path, target: &Path) -> Result<String> {
         server.does(&["mkdir", APPLICATION], "")?;
     }
     let example = cargo::root().join("examples/guestbook");
-    run(Command::new("cp").arg("-r").arg(example).arg(servers[0].shared()))?;
+    output_of(Command::new("cp").arg("-r").arg(example).arg(servers[0].shared()))?;
     servers[0].does(&["cp", "-rT", "/mnt/shared/guestbook", APPLICATION], "")?;
     three_servers(&mut servers, &boot(3)?)
 }
@@ -82,17 +85,11 @@ fn pack_images(folder: &Path) -> Result<()> {
     let script = folder.join("images.sh");
     fs::write(&script, include_str!("images.sh")).context("cannot write a script")?;
     let sources = [PYTHON.folder()?, POSTGRESQL.folder()?];
-    run(Command::new("sh").arg(script).args(sources).arg(folder))
-}
-
-fn run(command: &mut Command) -> Result<()> {
-    let status = command.status().with_context(|| format!("cannot start {command:?}"))?;
-    ensure!(status.success(), "{command:?} exited with {status}");
-    Ok(())
+    output_of(Command::new("sh").arg(script).args(sources).arg(folder)).map(drop)
 }
 
 /// Types the blocks of the page in their order, and does between them what its text asks the reader to do.
-fn three_servers(servers: &mut [BareMachine<'_>; 3], laptop: &BareMachine<'_>) -> Result<String> {
+fn three_servers(servers: &mut [SystemdMachine<'_>; 3], laptop: &SystemdMachine<'_>) -> Result<String> {
     let [
         init,
         invite,
@@ -156,7 +153,7 @@ fn three_servers(servers: &mut [BareMachine<'_>; 3], laptop: &BareMachine<'_>) -
 }
 
 /// Returns the number of the server that runs the database.
-fn server_with_database(server: &BareMachine<'_>) -> Result<usize> {
+fn server_with_database(server: &SystemdMachine<'_>) -> Result<usize> {
     let listed = server.does(&["revoada", "ps"], "")?;
     let line = listed
         .lines()
@@ -168,7 +165,7 @@ fn server_with_database(server: &BareMachine<'_>) -> Result<usize> {
 }
 
 /// Types the commands of a block, compares their output with the page, and returns the last one's stdout.
-fn typed(server: &BareMachine<'_>, block: &[PageCommand], input: &str) -> Result<String> {
+fn typed(server: &SystemdMachine<'_>, block: &[PageCommand], input: &str) -> Result<String> {
     let mut printed = String::new();
     for command in block {
         println!("$ {}", command.text);

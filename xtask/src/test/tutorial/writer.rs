@@ -2,12 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-
-use crate::test::machine::BareMachine;
+use test_machines::{Machine, wait_until};
 
 /// Calls the guestbook at the floating address.
 const CURL: &str =
@@ -16,10 +14,9 @@ const CURL: &str =
 const ENTRIES_AWAITED: usize = 10;
 /// Time limit for those.
 const OUTAGE_LIMIT: Duration = Duration::from_secs(300);
-const PAUSE: Duration = Duration::from_millis(200);
 
 pub struct GuestbookWriter<'a> {
-    machine: &'a BareMachine<'a>,
+    machine: &'a dyn Machine,
 }
 
 struct AcknowledgedEntry {
@@ -30,7 +27,7 @@ struct AcknowledgedEntry {
 
 impl<'a> GuestbookWriter<'a> {
     /// Starts writing, until the machine is switched off. `authority` is the certificate of the CA.
-    pub fn start(machine: &'a BareMachine<'a>, authority: &str) -> Result<Self> {
+    pub fn start(machine: &'a dyn Machine, authority: &str) -> Result<Self> {
         fs::write(machine.shared().join("ca.pem"), authority).context("cannot write a certificate")?;
         let script = format!(
             "for number in $(seq 100000); do
@@ -57,15 +54,12 @@ impl<'a> GuestbookWriter<'a> {
 
     /// Waits until further entries are acknowledged. Returns the number of all of them.
     pub fn wait_for_more(&self) -> Result<usize> {
-        let (wanted, deadline) = (
-            self.acknowledged().len() + ENTRIES_AWAITED,
-            Instant::now() + OUTAGE_LIMIT,
-        );
-        while self.acknowledged().len() < wanted {
-            ensure!(Instant::now() < deadline, "the guestbook accepts no entries");
-            thread::sleep(PAUSE);
-        }
-        Ok(wanted)
+        let wanted = self.acknowledged().len() + ENTRIES_AWAITED;
+        wait_until("the guestbook accepts entries", OUTAGE_LIMIT, || {
+            let count = self.acknowledged().len();
+            ensure!(count >= wanted, "{count} of {wanted} are acknowledged");
+            Ok(wanted)
+        })
     }
 
     /// Returns the longest time between two acknowledgements since the first `count`.

@@ -2,7 +2,7 @@
 # Boots a Debian as a machine of its own: its systemd is process 1 of new namespaces, and all that it changes is in FOLDER.
 # Prints nothing, and ends with the process that started it. Needs root and a kernel with overlay file systems.
 #
-#   setsid bash machine.sh DEBIAN FOLDER SHARED NETWORK &
+#   setsid bash systemd_machine.sh DEBIAN FOLDER SHARED NETWORK &
 #
 # DEBIAN is made by debootstrap, SHARED becomes /mnt/shared, and NETWORK is made by `ip netns add`.
 #
