@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 
-use crate::{Debian, Machine, MachineOutput, Wire, is_root, is_there, wait_until};
+use crate::{Debian, Machine, MachineOutput, Wire, control_group, is_root, is_there, wait_until};
 
-/// Time limit for a machine to boot, and to switch off.
+/// Time limit for a machine to boot.
 const BOOT_LIMIT: Duration = Duration::from_secs(60);
 
 /// A machine whose disk exists until this is dropped.
@@ -73,8 +73,7 @@ impl<'a> SystemdMachine<'a> {
 
     /// The control group of all its processes.
     fn group(&self) -> Result<PathBuf> {
-        let name = fs::read_to_string(self.folder.join("cgroup")).context("the machine has no control group")?;
-        Ok(PathBuf::from(name.trim()))
+        control_group::named_in(&self.folder)
     }
 
     /// Copies a file into its `/srv`, and returns the new path.
@@ -132,14 +131,12 @@ impl Machine for SystemdMachine<'_> {
             return Ok(());
         };
         let unplugged = self.wire.detach(self.number);
-        if let Ok(group) = self.group() {
-            let _ = fs::write(group.join("cgroup.kill"), "1");
-            // A tree of empty groups is left.
-            let _ = wait_until("its control groups are gone", BOOT_LIMIT, || Ok(remove_groups(&group)?));
-        }
+        let removed = self
+            .group()
+            .map_or(Ok(()), |group| control_group::kill_and_remove(&group));
         let _ = process.kill();
         process.wait()?;
-        unplugged
+        unplugged.and(removed)
     }
 
     fn shared(&self) -> &Path {
@@ -155,15 +152,4 @@ impl Drop for SystemdMachine<'_> {
         let _ = fs::remove_dir_all(&self.folder);
         let _ = fs::remove_dir_all(&self.shared);
     }
-}
-
-/// Removes a control group and those below it.
-fn remove_groups(group: &Path) -> std::io::Result<()> {
-    for entry in fs::read_dir(group)? {
-        let entry = entry?;
-        if entry.file_type()?.is_dir() {
-            remove_groups(&entry.path())?;
-        }
-    }
-    fs::remove_dir(group)
 }

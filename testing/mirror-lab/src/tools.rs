@@ -3,10 +3,10 @@
 use std::fs::{self, File};
 use std::io::Write as _;
 use std::path::Path;
-use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::Command;
+use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result};
 use rustix::mount::UnmountFlags;
 
 /// The time for which a condition may take on an overloaded machine.
@@ -14,31 +14,11 @@ const PATIENCE: Duration = Duration::from_secs(180);
 
 /// Runs a program to its end, and returns its output.
 pub fn run(command: &mut Command) -> Result<String> {
-    let output = command
-        .stdin(Stdio::null())
-        .output()
-        .with_context(|| format!("cannot start {command:?}"))?;
-    let (text, errors) = (
-        String::from_utf8_lossy(&output.stdout),
-        String::from_utf8_lossy(&output.stderr),
-    );
-    ensure!(
-        output.status.success(),
-        "{command:?} failed with {}: {text}{errors}",
-        output.status
-    );
-    Ok(text.trim().to_owned())
+    Ok(test_machines::output_of(command)?.trim().to_owned())
 }
 
-pub fn wait_for(what: &str, mut is_reached: impl FnMut() -> bool) -> Result<()> {
-    let deadline = Instant::now() + PATIENCE;
-    while !is_reached() {
-        if Instant::now() > deadline {
-            bail!("timed out waiting for {what}");
-        }
-        std::thread::sleep(Duration::from_millis(10));
-    }
-    Ok(())
+pub fn wait_for(what: &str, is_reached: impl FnMut() -> bool) -> Result<()> {
+    test_machines::wait_until(what, PATIENCE, is_reached)
 }
 
 /// Mounts a file with ext4 by a loop device that clears itself. Unlike `mount -o loop`, this does not ask the other loop

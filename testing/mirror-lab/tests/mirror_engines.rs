@@ -1,7 +1,5 @@
 //! Real engines, FUSE files and loop devices. Each test runs an experiment of `mirror-lab`.
 
-use std::fs::File;
-use std::io::Write as _;
 use std::process::{Command, Output};
 
 /// Runs the lab; none if this machine cannot, which the test run then reports.
@@ -17,17 +15,7 @@ fn lab(arguments: &[&str]) -> Option<Output> {
             return Some(command.args(["--timeout-s", "900"]).args(arguments).output().unwrap());
         }
     };
-    let line = format!("{}\t{reason}\n", std::thread::current().name().unwrap_or_default());
-    match std::env::var_os("REVOADA_NOT_RUN") {
-        Some(path) => File::options()
-            .append(true)
-            .create(true)
-            .open(path)
-            .unwrap()
-            .write_all(line.as_bytes())
-            .unwrap(),
-        None => eprint!("not run: {line}"),
-    }
+    test_machines::left_out(std::thread::current().name().unwrap_or_default(), &reason);
     None
 }
 

@@ -4,18 +4,19 @@
 //! example of `revoada-switch` for the nodes. The ways take turns in each round, and a figure is the median of the rounds.
 //! Processor time includes both ends of the TCP connection. It needs root.
 
-mod machines;
+mod lab;
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
+use test_machines::output_of;
 
-use self::machines::{Host, Machines};
+use self::lab::{Host, NetworkLab};
 use super::page::{BenchmarkRow, PromisedBound};
 use super::{BenchmarkRun, process};
 use crate::cli::number;
@@ -44,11 +45,8 @@ impl Load {
         command
             .arg("load")
             .args([client, server].map(|host| host.process.pid().to_string()));
-        let output = command
-            .args([&server.address, self.seconds])
-            .stderr(Stdio::inherit())
-            .output()?;
-        let result: Value = serde_json::from_slice(&output.stdout).context("the TCP stream has failed")?;
+        let output = output_of(command.args([&server.address, self.seconds]))?;
+        let result: Value = serde_json::from_str(&output).context("the TCP stream has failed")?;
         let gigabytes = number(&result, &["bytes"])? / 1e9;
         let processor_seconds = number(&result, &["processor_seconds"])? + (used_us()? - before_us) / 1e6;
         Ok(Transfer {
@@ -89,18 +87,14 @@ pub fn measure(bench: &BenchmarkRun) -> Result<Vec<BenchmarkRow>> {
 }
 
 fn compare(load: &Load, program: &Path, wireguard: &Path, folder: &Path) -> Result<Vec<BenchmarkRow>> {
-    let mut lab = Machines::start(&load.driver, program, folder)?;
+    let mut lab = NetworkLab::start(&load.driver, program, folder)?;
     let (client, near, far) = (lab.on_switch(0, 1)?, lab.on_switch(0, 2)?, lab.on_switch(1, 3)?);
     let bridged = [lab.on_bridge(0, 2)?, lab.on_bridge(0, 3)?, lab.on_bridge(1, 2)?];
     let daemons = [lab.wireguard(wireguard, 0)?, lab.wireguard(wireguard, 1)?];
     let switches = [lab.switch_pid(0)?, lab.switch_pid(1)?];
     let [between, of_wireguard, within, of_bridge, speed] = medians(|| {
         let between = load.run(&client, &far, &switches)?;
-        let wireguard = load.run(
-            &bridged[0],
-            &bridged[2],
-            &daemons.each_ref().map(|daemon| daemon.0.id()),
-        )?;
+        let wireguard = load.run(&bridged[0], &bridged[2], &daemons.each_ref().map(|daemon| daemon.pid()))?;
         let within = load.run(&client, &near, &switches)?;
         let bridge = load.run(&bridged[0], &bridged[1], &[])?;
         let speed = between.gigabits_per_second;
@@ -109,8 +103,8 @@ fn compare(load: &Load, program: &Path, wireguard: &Path, folder: &Path) -> Resu
     })?;
 
     let [a, b] = &lab.machines;
-    a.process
-        .shell("tc qdisc add dev lan root tbf rate 1gbit burst 512kb latency 10ms")?;
+    let limit = "qdisc add dev lan root tbf rate 1gbit burst 512kb latency 10ms";
+    output_of(a.process.network().command("tc").args(limit.split(' ')))?;
     let [share] = medians(|| {
         let plain = load.run(a, b, &[])?.gigabits_per_second;
         Ok([load.run(&client, &far, &[])?.gigabits_per_second / plain])

@@ -1,6 +1,8 @@
 //! Runs Kubernetes' whole conformance suite, or its tests of storage drivers, on three namespaced machines with real Pods.
 //!
-//! No registry is needed: `images.py` assembles stand-ins for upstream's images, and `cluster.sh` boots the machines.
+//! No registry is needed: `images.py` assembles stand-ins for upstream's images.
+
+mod cluster;
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -11,6 +13,7 @@ use std::time::Instant;
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
 
+use self::cluster::ConformanceCluster;
 use crate::ginkgo::GinkgoReport;
 use crate::test::tools::{self, SystemTool};
 use crate::{cargo, peers};
@@ -99,18 +102,15 @@ pub fn run(suite: UpstreamSuite, texts: &[&str]) -> Result<bool> {
     let log_file = folder.join("tests.log");
     let log = fs::File::create(&log_file).with_context(|| format!("cannot write {}", log_file.display()))?;
     println!("Kubernetes' {} tests; log: {}", suite.name(), log_file.display());
-    let mut command = Command::new("bash");
+    let began = Instant::now();
+    let cluster = ConformanceCluster::start(&[&folder, &kubernetes, &peers], &images, &folder)?;
+    let mut command = cluster.command("ginkgo");
     command
-        .arg(script("cluster.sh"))
-        .arg(cargo::root().join("crates/revoada/tests/processes/support"))
-        .arg(images)
-        .args(["ginkgo", "--no-color", "--silence-skips", "--json-report=report.json"])
+        .args(["--no-color", "--silence-skips", "--json-report=report.json"])
         .args(suite.selection(texts))
         .arg(peers.join(peers::KUBERNETES_CONFORMANCE_SUITE))
         .args(["--", "--provider=skeleton", "--disable-log-dump"])
-        .arg(format!("--kubeconfig={}", folder.join("kubeconfig").display()))
-        .env("PEERS", std::env::join_paths([&folder, &kubernetes, &peers])?)
-        .current_dir(&folder)
+        .arg(format!("--kubeconfig={}", cluster.kubeconfig().display()))
         .stdin(Stdio::null())
         .stderr(log.try_clone().context("cannot duplicate a file descriptor")?)
         .stdout(log);
@@ -122,8 +122,8 @@ pub fn run(suite: UpstreamSuite, texts: &[&str]) -> Result<bool> {
             ));
         }
     }
-    let began = Instant::now();
-    let status = command.status().context("cannot start bash")?;
+    let status = command.status().context("cannot start ginkgo")?;
+    drop(cluster);
     let report = GinkgoReport::read(&folder.join("report.json"), &log_file)?;
     for name in &report.failed {
         println!("FAILED {name}");
@@ -143,10 +143,6 @@ pub fn run(suite: UpstreamSuite, texts: &[&str]) -> Result<bool> {
     Ok(status.success() && report.passed >= passed_min && report.failed.is_empty())
 }
 
-fn script(name: &str) -> PathBuf {
-    cargo::root().join("xtask/src/conformance").join(name)
-}
-
 fn emptied(folder: PathBuf) -> Result<PathBuf> {
     if folder.exists() {
         fs::remove_dir_all(&folder).with_context(|| format!("cannot remove {}", folder.display()))?;
@@ -161,7 +157,7 @@ fn assemble_images(peers: &Path, folder: &Path) -> Result<PathBuf> {
     let archive = folder.join("images.tar");
     let mut python = Command::new("python3");
     let status = python
-        .arg(script("images.py"))
+        .arg(cargo::root().join("xtask/src/conformance/images.py"))
         .args([peers, &source, &archive])
         .status();
     ensure!(

@@ -33,7 +33,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("revoada-volumes", &[]),
     ("revoada-kubernetes-release", &["revoada-net"]),
     ("revoada-restic", &["revoada-net", "revoada-core"]),
-    ("revoada-supervise", &["revoada-net", "revoada-core"]),
+    ("revoada-supervise", &["test-machines", "revoada-net", "revoada-core"]),
     (
         "revoada-mesh",
         &["revoada-store", "revoada-net", "revoada-core", "revoada-attest"],
@@ -45,7 +45,13 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("revoada-etcd-api", &[]),
     (
         "revoada-bridges",
-        &["revoada-etcd-api", "revoada-store", "revoada-net", "revoada-core"],
+        &[
+            "test-machines",
+            "revoada-etcd-api",
+            "revoada-store",
+            "revoada-net",
+            "revoada-core",
+        ],
     ),
     ("revoada-client", &["revoada-store", "revoada-net", "revoada-core"]),
     (
@@ -88,6 +94,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "revoada-agent",
         &[
+            "test-machines",
             "revoada-mirror-engine",
             "revoada-switch",
             "revoada-liveness",
@@ -139,7 +146,13 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ),
     (
         "revoada-registry",
-        &["revoada-content", "revoada-store", "revoada-net", "revoada-core"],
+        &[
+            "test-machines",
+            "revoada-content",
+            "revoada-store",
+            "revoada-net",
+            "revoada-core",
+        ],
     ),
     (
         "revoada-web",
@@ -210,6 +223,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "revoada",
         &[
+            "test-machines",
             "revoada-kubernetes-release",
             "revoada-ingress",
             "revoada-certificates",
@@ -237,18 +251,26 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "revoada-etcd-api",
         ],
     ),
-    ("revoada-switch", &["revoada-net"]),
-    ("revoada-proxy", &["revoada-net"]),
-    ("revoada-floating", &["revoada-net"]),
+    ("revoada-switch", &["test-machines", "revoada-net"]),
+    ("revoada-proxy", &["test-machines", "revoada-net"]),
+    ("revoada-floating", &["test-machines", "revoada-net"]),
     ("revoada-routes", &[]),
     ("revoada-mirror", &[]),
     ("revoada-mirror-engine", &["revoada-mirror", "revoada-net"]),
     (
         "mirror-lab",
-        &["revoada-mirror-engine", "revoada-mirror", "revoada-net"],
+        &[
+            "test-machines",
+            "revoada-mirror-engine",
+            "revoada-mirror",
+            "revoada-net",
+        ],
     ),
     ("mirror-model", &["revoada-mirror"]),
-    ("revoada-certificates", &["revoada-core", "revoada-net"]),
+    (
+        "revoada-certificates",
+        &["test-machines", "revoada-core", "revoada-net"],
+    ),
     (
         "revoada-network",
         &[
@@ -266,6 +288,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "revoada-ingress",
         &[
+            "test-machines",
             "revoada-jobs",
             "revoada-agent",
             "revoada-node",
@@ -282,7 +305,9 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "revoada-attest",
         ],
     ),
-    ("xtask", &[]),
+    // For tests, benchmarks and xtask. The other crates have it as a dev-dependency.
+    ("test-machines", &[]),
+    ("xtask", &["test-machines"]),
 ];
 
 type DependencyGraph = BTreeMap<String, BTreeSet<String>>;

@@ -37,11 +37,7 @@ pub fn task(name: &str, script: &str, fields: Value) -> Value {
 
 /// Waits until a condition outside the agent holds.
 pub async fn eventually(what: &str, condition: impl Fn() -> bool) {
-    let start = std::time::Instant::now();
-    while !condition() {
-        assert!(start.elapsed() < DEADLINE, "never: {what}");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    test_machines::until(what, DEADLINE, async || condition()).await;
 }
 
 /// Returns true if a process has not exited.

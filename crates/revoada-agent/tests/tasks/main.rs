@@ -8,8 +8,6 @@
 mod bench;
 mod hooks;
 
-use std::fs::OpenOptions;
-use std::io::Write as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -22,6 +20,7 @@ use revoada_scheduler::ClientStatus::{Complete, Failed, Lost, Pending, Running};
 use revoada_scheduler::{AllocatedPort, DesiredStatus, JobVariable, NamespacedName, PeerAllocation, WorkId};
 use rustix::process::Signal;
 use serde_json::json;
+use test_machines::left_out as not_run;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 
 /// Prints its own id, its supervisor's, and that of a daemon, and stays.
@@ -99,15 +98,6 @@ fn main() -> ExitCode {
         began.elapsed().as_secs_f64()
     );
     ExitCode::from(u8::from(failed > 0))
-}
-
-/// Reports a skipped test to `cargo xtask test`, which lists it, and fails with `CI` set.
-fn not_run(test: &str, reason: &str) {
-    println!("not run: {test}: {reason}");
-    if let Some(list) = std::env::var_os("REVOADA_NOT_RUN") {
-        let mut list = OpenOptions::new().create(true).append(true).open(list).unwrap();
-        writeln!(list, "{test}\t{reason}").unwrap();
-    }
 }
 
 /// Returns true if this machine lets the agent isolate tasks.

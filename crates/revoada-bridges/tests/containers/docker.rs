@@ -1,7 +1,6 @@
 //! The differences with Docker, whose own daemon holds the containers.
 
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
 
 use revoada_bridges::containers::SupervisedSystemdBackend;
 use revoada_core::declaration::ContainerRuntime;
@@ -41,11 +40,9 @@ impl Docker {
             .stderr(log)
             .spawn();
         let docker = Self(docker.unwrap());
-        let until = Instant::now() + Duration::from_secs(60);
-        while std::os::unix::net::UnixStream::connect(folder.join("socket")).is_err() {
-            let said = std::fs::read_to_string(folder.join("log")).unwrap();
-            assert!(Instant::now() < until, "docker does not start: {said}");
-            std::thread::sleep(Duration::from_millis(20));
+        let listens = || std::os::unix::net::UnixStream::connect(folder.join("socket")).is_ok();
+        if let Err(error) = test_machines::wait_until("docker listens", crate::support::PATIENCE, listens) {
+            panic!("{error}: {}", std::fs::read_to_string(folder.join("log")).unwrap());
         }
         docker
     }

@@ -1,8 +1,9 @@
 //! The life of Pods: start, output and end.
 
 use serde_json::json;
+use test_machines::until;
 
-use crate::support::{Backend, container, on_a_machine, pod, sh};
+use crate::support::{Backend, PATIENCE, container, on_a_machine, pod, sh};
 use revoada_core::error::ErrorKind;
 use revoada_store::{ReadOptions, StoreBackend as _};
 
@@ -86,10 +87,10 @@ spec:
             backend
                 .apply("kind: ConfigMap\nmetadata: {name: page}\ndata: {index.html: other words}\n")
                 .await;
-            let until = std::time::Instant::now() + std::time::Duration::from_secs(30);
-            while backend.exec("web", "client", &page).await.0 != "other words" {
-                assert!(std::time::Instant::now() < until, "the new value does not come");
-            }
+            until("the new value comes", PATIENCE, async || {
+                backend.exec("web", "client", &page).await.0 == "other words"
+            })
+            .await;
             assert_eq!(container(&backend.status("web").await, "server")["containerID"], before);
 
             backend.delete("web").await;
@@ -333,9 +334,6 @@ fn a_command_ends_when_nobody_waits_for_it() {
         let left = "grep -als 'sleep.[4]321' /proc/[0-9]*/cmdline || true";
         assert_ne!(sh(left).await, "");
         drop(session);
-        let until = std::time::Instant::now() + std::time::Duration::from_secs(30);
-        while !sh(left).await.is_empty() {
-            assert!(std::time::Instant::now() < until, "it goes on");
-        }
+        until("it has ended", PATIENCE, async || sh(left).await.is_empty()).await;
     });
 }

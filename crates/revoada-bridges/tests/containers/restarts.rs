@@ -2,8 +2,9 @@
 
 use revoada_store::{ApplyRequest, KindFilter, ListRequest, ReadOptions, StoreBackend as _};
 use serde_json::Value;
+use test_machines::until;
 
-use crate::support::{container, is_ready, on_a_machine, pod, resources, sh};
+use crate::support::{PATIENCE, container, is_ready, on_a_machine, pod, resources, sh};
 
 fn two(a: &str, b: &str) -> String {
     format!(
@@ -36,13 +37,10 @@ fn a_new_process_finds_the_containers_running() {
             drop(backend);
             sh(&format!("rm -r {}/state/resources", world.folder.display())).await;
             let backend = world.open_again().await;
-            let until = std::time::Instant::now() + std::time::Duration::from_secs(30);
-            while !sh("podman ps --all --quiet; ls /run/systemd/system").await.is_empty() {
-                assert!(
-                    std::time::Instant::now() < until,
-                    "containers without a manifest run on"
-                );
-            }
+            until("containers without a manifest are gone", PATIENCE, async || {
+                sh("podman ps --all --quiet; ls /run/systemd/system").await.is_empty()
+            })
+            .await;
             drop(backend);
         },
     );

@@ -1,9 +1,7 @@
 //! A machine for each test: a systemd of its own, in which the test runs again, with a podman that has one image.
 
 use std::future::Future;
-use std::os::unix::process::CommandExt as _;
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use revoada_bridges::containers::{SupervisedSystemdBackend, SupervisedSystemdConfig};
@@ -11,6 +9,7 @@ use revoada_core::declaration::ContainerRuntime;
 use revoada_core::resource::{Resource, ResourceRef, parse_documents};
 use revoada_store::{ApplyRequest, ReadOptions, StoreBackend as _};
 use serde_json::Value;
+use test_machines::{BareSystemd, output_of};
 
 /// Variable that is set inside the machine: its folder.
 const INSIDE: &str = "REVOADA_TEST_MACHINE";
@@ -26,117 +25,15 @@ pub fn on_a_machine<F: Future<Output = ()>>(name: &str, test: impl FnOnce(World)
         let world = World { folder: folder.into() };
         return runtime.unwrap().block_on(test(world));
     }
-    let machine = Machine::boot();
-    let ended = Command::new("nsenter")
-        .args([
-            "-t",
-            &machine.init().to_string(),
-            "-m",
-            "-p",
-            "-C",
-            "-i",
-            "-u",
-            "-n",
-            "--",
-        ])
-        .arg(std::env::current_exe().unwrap())
-        .args(["--exact", name, "--include-ignored", "--nocapture"])
-        .env(INSIDE, &machine.folder)
-        .current_dir("/")
-        .output()
-        .unwrap();
-    let told = String::from_utf8_lossy(&ended.stdout);
+    let machine = BareSystemd::boot_with_podman().unwrap();
+    let mut again = machine.command(std::env::current_exe().unwrap()).unwrap();
+    again.args(["--exact", name, "--include-ignored", "--nocapture"]);
+    let told = output_of(again.env(INSIDE, machine.folder()).current_dir("/")).unwrap();
     println!("{told}");
-    if !ended.status.success() {
-        let log = std::fs::read_to_string(machine.folder.join("log")).unwrap_or_default();
-        let log: Vec<&str> = log.lines().rev().take(60).collect();
-        let log: Vec<&str> = log.into_iter().rev().collect();
-        panic!(
-            "{name} failed in its machine:\n{}\n{}",
-            String::from_utf8_lossy(&ended.stderr),
-            log.join("\n")
-        );
-    }
     assert!(
         told.contains("1 passed"),
         "{name} is not the name of the test that calls this"
     );
-}
-
-/// A running systemd with all its processes.
-struct Machine {
-    folder: PathBuf,
-    group: PathBuf,
-    outside: Child,
-}
-
-impl Machine {
-    fn boot() -> Self {
-        // The path of a socket must be short.
-        let folder = tempfile::Builder::new().prefix("rvc").tempdir_in("/tmp").unwrap();
-        // Removed when the machine has ended, which takes a moment.
-        let folder = folder.keep();
-        let groups = ["/sys/fs/cgroup/unified", "/sys/fs/cgroup"];
-        let groups = groups
-            .into_iter()
-            .find(|groups| Path::new(groups).join("cgroup.procs").is_file());
-        let group = Path::new(groups.expect("cgroup v2 is mounted")).join(folder.file_name().unwrap());
-        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../revoada-bridges/tests/containers/machine.sh");
-        let log = std::fs::File::create(folder.join("boot")).unwrap();
-        let mut command = Command::new("bash");
-        command
-            .arg(script)
-            .args([&folder, &group])
-            .stdin(Stdio::null())
-            .process_group(0);
-        let outside = command.stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap();
-        let machine = Self { folder, group, outside };
-        let socket = machine.folder.join("run/dbus/system_bus_socket");
-        let until = Instant::now() + PATIENCE;
-        while std::os::unix::net::UnixStream::connect(&socket).is_err() {
-            let said = std::fs::read_to_string(machine.folder.join("boot")).unwrap_or_default();
-            assert!(Instant::now() < until, "the machine does not boot: {said}");
-            std::thread::sleep(Duration::from_millis(5));
-        }
-        machine
-    }
-
-    /// Returns the process that is PID 1 inside.
-    fn init(&self) -> u32 {
-        let children = format!("/proc/{0}/task/{0}/children", self.outside.id());
-        let children = std::fs::read_to_string(children).unwrap();
-        children.split_whitespace().next().unwrap().parse().unwrap()
-    }
-}
-
-impl Drop for Machine {
-    fn drop(&mut self) {
-        // Kills all of its processes, including those that left its process group.
-        let _ = std::fs::write(self.group.join("cgroup.kill"), "1");
-        let _ = self.outside.kill();
-        let _ = self.outside.wait();
-        let until = Instant::now() + PATIENCE;
-        let gone = |path: &Path, remove: &dyn Fn()| {
-            while path.exists() {
-                remove();
-                if Instant::now() > until {
-                    eprintln!("{} is left behind", path.display());
-                    return;
-                }
-                std::thread::sleep(Duration::from_millis(5));
-            }
-        };
-        // A cgroup can be removed after its last process has exited, and after the groups below it.
-        gone(&self.group, &|| {
-            let _ = Command::new("find")
-                .arg(&self.group)
-                .args(["-depth", "-type", "d", "-exec", "rmdir", "{}", ";"])
-                .output();
-        });
-        gone(&self.folder, &|| {
-            let _ = std::fs::remove_dir_all(&self.folder);
-        });
-    }
 }
 
 /// Environment of a test in its machine.

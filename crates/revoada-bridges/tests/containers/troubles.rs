@@ -6,6 +6,7 @@ use revoada_bridges::containers::SupervisedSystemdBackend;
 use revoada_core::declaration::ContainerRuntime;
 use revoada_store::StoreBackend as _;
 use serde_json::Value;
+use test_machines::until;
 
 use crate::support::{Backend, container, is_ready, on_a_machine, resources, sh};
 
@@ -66,10 +67,10 @@ fn a_container_that_ends_again_and_again_waits_longer() {
             let status = backend.until("p", "one that waits", is_waiting).await;
             assert_eq!(container(&status, "a")["lastState"]["terminated"]["exitCode"], 5);
             assert_eq!(status["phase"], "Running");
-            let until = std::time::Instant::now() + Duration::from_secs(10);
-            while sh("systemctl show revoada_default_p_a -P RestartUSec").await != "10s" {
-                assert!(std::time::Instant::now() < until, "systemd is not told to wait");
-            }
+            until("systemd is told to wait", Duration::from_secs(10), async || {
+                sh("systemctl show revoada_default_p_a -P RestartUSec").await == "10s"
+            })
+            .await;
             // It can be deleted while it waits.
             backend.delete("p").await;
             assert_eq!(sh("podman ps --all --quiet; ls /run/systemd/system").await, "");

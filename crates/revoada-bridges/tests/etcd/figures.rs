@@ -44,7 +44,7 @@ async fn the_mirror_is_close_behind() {
 async fn lags(writer: Arc<dyn StoreBackend>, reader: Arc<dyn StoreBackend>) -> Vec<Duration> {
     const CHANGES: usize = 1_000;
     let newest = apply(&*writer, config("lag", "begin")).await.unwrap();
-    crate::support::until(async || {
+    test_machines::until("the reader has the value", crate::support::PATIENCE, async || {
         let got = reader
             .get(&config("lag", "").reference, ReadOptions::STALE)
             .await

@@ -5,8 +5,9 @@ use std::fs;
 use futures::StreamExt;
 use revoada_core::error::ErrorKind;
 use revoada_store::{ApplyRequest, KindFilter, ReadOptions, StoreBackend, WatchEvent, WatchRequest, WatchStream};
+use test_machines::until;
 
-use crate::support::{Etcd, apply, config, copy, peer, until, value_of};
+use crate::support::{Etcd, PATIENCE, apply, config, copy, peer, value_of};
 
 async fn next(watch: &mut WatchStream) -> WatchEvent {
     let next = tokio::time::timeout(crate::support::PATIENCE, watch.next()).await;
@@ -16,7 +17,7 @@ async fn next(watch: &mut WatchStream) -> WatchEvent {
 /// Waits until this resource has this value.
 async fn has(backend: &dyn StoreBackend, name: &str, value: &str) -> u64 {
     let reference = config(name, "").reference;
-    until(async || {
+    until("the backend has the value", PATIENCE, async || {
         let got = backend.get(&reference, ReadOptions::LINEARIZABLE).await.ok()?;
         (value_of(&got.resource) == value).then_some(got.revision)
     })
@@ -106,7 +107,7 @@ async fn a_mirror_stays_fresh_while_nothing_happens() {
     let backend = etcd.backend().await;
     // The mirror's age grows until the watch reports its progress.
     let oldest = std::cell::Cell::new(0);
-    until(async || {
+    until("the mirror is fresh again", PATIENCE, async || {
         let age = backend.health().await.freshness_ms;
         let is_younger = age < oldest.get();
         oldest.set(age.max(oldest.get()));
@@ -162,8 +163,14 @@ async fn no_revision_goes_back_with_an_etcd_that_was_restored() {
     etcd.run(0);
     has(&*one, "a", "1").await;
     // The first write may find a connection that has just ended.
-    until(async || apply(&*one, config("a", "2")).await.ok()).await;
-    let newest = until(async || apply(&*one, config("b", "1")).await.ok()).await;
+    until("writes are confirmed again", PATIENCE, async || {
+        apply(&*one, config("a", "2")).await.ok()
+    })
+    .await;
+    let newest = until("writes are confirmed again", PATIENCE, async || {
+        apply(&*one, config("b", "1")).await.ok()
+    })
+    .await;
     has(&*two, "b", "1").await;
     let mut watch = one
         .watch(WatchRequest::of(KindFilter::ANY).after(newest))
@@ -187,7 +194,10 @@ async fn no_revision_goes_back_with_an_etcd_that_was_restored() {
     let b = one.get(&config("b", "").reference, ReadOptions::LINEARIZABLE).await;
     assert_eq!(b.unwrap_err().kind(), ErrorKind::NotFound);
     // Every node computes the same revisions, even one that started later.
-    until(async || (has(&*two, "a", "1").await == has(&*one, "a", "1").await).then_some(())).await;
+    until("both agree on the revision", PATIENCE, async || {
+        (has(&*two, "a", "1").await == has(&*one, "a", "1").await).then_some(())
+    })
+    .await;
     let three = etcd.backend().await;
     let now = has(&*one, "a", "1").await;
     assert_eq!(has(&*three, "a", "1").await, now);

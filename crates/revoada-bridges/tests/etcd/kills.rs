@@ -9,8 +9,9 @@ use futures::StreamExt;
 use revoada_bridges::etcd::EtcdBackend;
 use revoada_core::error::ErrorKind;
 use revoada_store::{KindFilter, StoreBackend, WatchEvent, WatchRequest};
+use test_machines::until;
 
-use crate::support::{Etcd, apply, config, history, peer, until, value_of};
+use crate::support::{Etcd, PATIENCE, apply, config, history, peer, value_of};
 
 /// Number of kills.
 const KILLS: usize = 20;
@@ -48,7 +49,10 @@ async fn members_are_killed_one_at_a_time_and_nothing_is_lost_or_told_twice() {
         .collect();
     let goes_on = async || {
         let enough = confirmed.load(Ordering::Relaxed) + WRITES;
-        until(async || (confirmed.load(Ordering::Relaxed) >= enough).then_some(())).await;
+        until("more writes are confirmed", PATIENCE, async || {
+            (confirmed.load(Ordering::Relaxed) >= enough).then_some(())
+        })
+        .await;
     };
     goes_on().await;
     for round in 0..KILLS {

@@ -1,11 +1,10 @@
 //! Real etcd clusters that a test starts and may kill, and direct access to them.
 
 use std::fs::{self, OpenOptions};
-use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::StreamExt;
@@ -16,6 +15,7 @@ use revoada_etcd_api::etcdserverpb as pb;
 use revoada_etcd_api::etcdserverpb::watch_client::WatchClient;
 use revoada_store::{ApplyRequest, StoreBackend, StoreError};
 use tempfile::TempDir;
+use test_machines::{not_run, until};
 
 use crate::ports::reserved_port;
 
@@ -25,25 +25,9 @@ pub const PATIENCE: Duration = Duration::from_secs(60);
 /// Returns the program of a real peer, from the folder in `REVOADA_PEERS` or from that of `cargo xtask peers`. Without
 /// it the test is reported as not run, which is a failure if `CI` is set.
 pub fn peer(name: &str, test: &str) -> Option<PathBuf> {
-    let cached = || {
-        let home = || Some(PathBuf::from(std::env::var_os("HOME")?).join(".cache"));
-        let cache = std::env::var_os("XDG_CACHE_HOME").filter(|cache| !cache.is_empty());
-        Some(cache.map(PathBuf::from).or_else(home)?.join("revoada/peers/bin"))
-    };
-    let folder = std::env::var_os("REVOADA_PEERS").map(PathBuf::from).or_else(cached);
-    let program = folder
-        .map(|folder| folder.join(name))
-        .filter(|program| program.is_file());
-    if program.is_none() {
-        let reason = format!("it needs {name}: cargo xtask peers etcd");
-        assert!(std::env::var_os("CI").is_none(), "{test} was not run: {reason}");
-        println!("not run: {test}: {reason}");
-        if let Some(list) = std::env::var_os("REVOADA_NOT_RUN") {
-            let mut list = OpenOptions::new().create(true).append(true).open(list).unwrap();
-            writeln!(list, "{test}\t{reason}").unwrap();
-        }
-    }
-    program
+    test_machines::peer(name, "etcd")
+        .inspect_err(|reason| not_run(test, reason))
+        .ok()
 }
 
 /// A cluster of members.
@@ -176,7 +160,7 @@ impl Etcd {
                 .ok()
                 .flatten()
         };
-        until(within).await;
+        until("etcd serves", PATIENCE, within).await;
     }
 
     /// Runs etcdctl, which has to succeed; returns its output.
@@ -203,18 +187,6 @@ impl Drop for Etcd {
     }
 }
 
-/// Repeats `look` until it returns a value.
-pub async fn until<T>(look: impl AsyncFn() -> Option<T>) -> T {
-    let began = Instant::now();
-    loop {
-        if let Some(found) = look().await {
-            return found;
-        }
-        assert!(began.elapsed() < PATIENCE, "nothing came of it in {PATIENCE:?}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-}
-
 /// Returns a small resource.
 pub fn config(name: &str, value: &str) -> Resource {
     let document =
@@ -230,7 +202,10 @@ pub async fn apply(backend: &dyn StoreBackend, resource: Resource) -> Result<u64
 
 async fn connect(url: &str) -> EtcdChannel {
     let addresses = EtcdAddress::several(url.trim_start_matches("http://"), None).unwrap();
-    until(async || addresses[0].connect().await.ok()).await
+    until("etcd accepts a connection", PATIENCE, async || {
+        addresses[0].connect().await.ok()
+    })
+    .await
 }
 
 /// Reads all changes below the prefix from etcd itself, from its revision `from` to the first change of the resource

@@ -5,9 +5,10 @@ use std::fs;
 use revoada_bridges::etcd::{EtcdBackend, EtcdConfig};
 use revoada_core::error::ErrorKind;
 use revoada_store::{ReadOptions, StoreBackend};
+use test_machines::until;
 
 use crate::certificates::certificates;
-use crate::support::{Etcd, apply, config, peer, until};
+use crate::support::{Etcd, PATIENCE, apply, config, peer};
 
 const PASSWORD: &str = "correct horse";
 
@@ -47,8 +48,14 @@ async fn a_user_is_let_in_again_when_its_token_is_forgotten_and_kept_out_of_what
     // A restarted member does not know earlier tokens.
     etcd.kill(0);
     etcd.run(0);
-    until(async || apply(&backend, config("a", "2")).await.ok()).await;
-    until(async || backend.health().await.is_healthy().then_some(())).await;
+    until("writes are confirmed again", PATIENCE, async || {
+        apply(&backend, config("a", "2")).await.ok()
+    })
+    .await;
+    until("it is healthy again", PATIENCE, async || {
+        backend.health().await.is_healthy().then_some(())
+    })
+    .await;
 
     let theirs = EtcdConfig {
         prefix: "/theirs/".to_owned(),

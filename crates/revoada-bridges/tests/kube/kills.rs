@@ -8,9 +8,10 @@ use std::time::Duration;
 use revoada_bridges::kube::KubeApiServerBackend;
 use revoada_core::error::ErrorKind;
 use revoada_store::{KindFilter, ListRequest, ReadOptions, StoreBackend, WatchEvent, WatchRequest};
+use test_machines::until;
 
 use crate::conformance::SETTINGS;
-use crate::support::{Kubernetes, apply, config, next, until, yaml};
+use crate::support::{Kubernetes, PATIENCE, apply, config, next, yaml};
 
 const KILLS: usize = 20;
 const WRITERS: usize = 4;
@@ -144,7 +145,7 @@ async fn twenty_kills_lose_and_double_nothing() {
         .collect();
     for _ in 0..KILLS {
         let before = confirmed.load(Ordering::Relaxed);
-        until("writes are confirmed again", async || {
+        until("writes are confirmed again", PATIENCE, async || {
             (confirmed.load(Ordering::Relaxed) >= before + WRITES_BETWEEN).then_some(())
         })
         .await;
@@ -157,7 +158,7 @@ async fn twenty_kills_lose_and_double_nothing() {
     for (name, writer) in writers {
         all.insert(name, writer.await.unwrap());
     }
-    until("the last write is confirmed", async || {
+    until("the last write is confirmed", PATIENCE, async || {
         apply(&*backend, config("end", "0")).await.ok()
     })
     .await;
@@ -234,7 +235,7 @@ async fn what_happened_in_a_forgotten_time_is_told_once() {
     let status: serde_json::Value = serde_json::from_str(&status).unwrap();
     server.etcdctl(&["compaction", &status["header"]["revision"].to_string()], "");
 
-    until("readers are told that nothing is heard", async || {
+    until("readers are told that nothing is heard", PATIENCE, async || {
         let reference = setting("same", "").reference;
         let read = backend.get(&reference, ReadOptions::LINEARIZABLE).await;
         assert!(
@@ -259,7 +260,7 @@ async fn what_happened_in_a_forgotten_time_is_told_once() {
     }
     told.sort();
     assert_eq!(told, ["deleted deleted \"before\"", "modified changed \"after\""]);
-    until("it is well again", async || {
+    until("it is well again", PATIENCE, async || {
         backend.health().await.is_healthy().then_some(())
     })
     .await;

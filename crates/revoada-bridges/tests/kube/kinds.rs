@@ -5,9 +5,10 @@ use revoada_core::resource::{Resource, ResourceFormat, ResourceRef};
 use revoada_store::{
     ApplyAction, ApplyRequest, KindFilter, ListRequest, ReadOptions, StoreBackend, StoreError, WatchEvent, WatchRequest,
 };
+use test_machines::until;
 
 use crate::conformance::SETTINGS;
-use crate::support::{Kubernetes, apply, at, config, next, until, yaml};
+use crate::support::{Kubernetes, PATIENCE, apply, at, config, next, yaml};
 
 fn reference(group: &str, kind: &str, namespace: &str, name: &str) -> ResourceRef {
     let [group, kind, namespace, name] = [group, kind, namespace, name].map(str::to_owned);
@@ -111,7 +112,7 @@ async fn any_kind_is_written_and_read() {
     let definition = &yaml(SETTINGS).reference;
     backend.delete(definition, None).await.unwrap();
     assert!(matches!(next(&mut watch).await, WatchEvent::Deleted { .. }));
-    until("the kind is gone", async || {
+    until("the kind is gone", PATIENCE, async || {
         let refused = backend.get(placed, ReadOptions::LINEARIZABLE).await.err()?;
         (refused.kind() == ErrorKind::Invalid).then_some(())
     })
@@ -158,7 +159,7 @@ async fn what_the_server_refuses_is_refused_with_its_words() {
     );
     apply(&backend, held.clone()).await.unwrap();
     let (deleted, ()) = tokio::join!(backend.delete(&held.reference, None), async {
-        until("it is marked", async || {
+        until("it is marked", PATIENCE, async || {
             let got = backend.get(&held.reference, ReadOptions::LINEARIZABLE).await.unwrap();
             got.resource.content["metadata"].get("deletionTimestamp").map(|_| ())
         })

@@ -4,7 +4,7 @@ use std::fs::{self, OpenOptions};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::StreamExt;
@@ -13,6 +13,7 @@ use revoada_core::resource::{Resource, ResourceFormat};
 use revoada_store::{ApplyRequest, ApplyResult, StoreBackend, StoreError, WatchEvent, WatchStream};
 use serde_json::Value;
 use tempfile::TempDir;
+use test_machines::{not_run, peer, until};
 use tokio::sync::{Mutex, MutexGuard};
 
 use crate::ports::reserved_port;
@@ -24,19 +25,6 @@ const TAIL_LINES: usize = 15;
 
 /// Lock for starting an API server, which needs a core for itself; and other tests measure.
 static ONE_AT_A_TIME: Mutex<()> = Mutex::const_new(());
-
-/// Returns the program of a real peer, from the folder in `REVOADA_PEERS` or from that of `cargo xtask peers`.
-fn peer(name: &str) -> Option<PathBuf> {
-    let cached = || {
-        let home = || Some(PathBuf::from(std::env::var_os("HOME")?).join(".cache"));
-        let cache = std::env::var_os("XDG_CACHE_HOME").filter(|cache| !cache.is_empty());
-        Some(cache.map(PathBuf::from).or_else(home)?.join("revoada/peers/bin"))
-    };
-    let folder = std::env::var_os("REVOADA_PEERS").map(PathBuf::from).or_else(cached);
-    folder
-        .map(|folder| folder.join(name))
-        .filter(|program| program.is_file())
-}
 
 /// An API server and its etcd, in a folder of their own. Dropping it kills them.
 pub struct Kubernetes {
@@ -55,14 +43,11 @@ impl Kubernetes {
     /// Starts both, and waits until they serve. Without the programs the test is reported as not run, which is a
     /// failure if `CI` is set.
     pub async fn start(test: &str) -> Option<Self> {
-        let (Some(server), Some(etcd)) = (peer("kube-apiserver"), peer("etcd")) else {
-            let reason = "it needs kube-apiserver and etcd: cargo xtask peers kubernetes etcd";
-            assert!(std::env::var_os("CI").is_none(), "{test} was not run: {reason}");
-            println!("not run: {test}: {reason}");
-            if let Some(list) = std::env::var_os("REVOADA_NOT_RUN") {
-                let mut list = OpenOptions::new().create(true).append(true).open(list).unwrap();
-                writeln!(list, "{test}\t{reason}").unwrap();
-            }
+        let (Ok(server), Ok(etcd)) = (peer("kube-apiserver", "kubernetes"), peer("etcd", "etcd")) else {
+            not_run(
+                test,
+                "it needs kube-apiserver and etcd: cargo xtask peers kubernetes etcd",
+            );
             return None;
         };
         let alone = ONE_AT_A_TIME.lock().await;
@@ -168,7 +153,7 @@ impl Kubernetes {
 
     /// Waits until the server is ready, and has created its own objects.
     pub async fn serving(&mut self) {
-        until("kube-apiserver is ready", async || {
+        until("kube-apiserver is ready", PATIENCE, async || {
             if let Some(process) = &mut self.process {
                 let ended = process.try_wait().unwrap();
                 assert!(
@@ -180,7 +165,7 @@ impl Kubernetes {
             self.kubectl(&["get", "--raw", "/readyz"]).ok()
         })
         .await;
-        until("there is a default namespace", async || {
+        until("there is a default namespace", PATIENCE, async || {
             self.kubectl(&["get", "--raw", "/api/v1/namespaces/default"]).ok()
         })
         .await;
@@ -241,7 +226,7 @@ impl Kubernetes {
 
     /// Runs `etcdctl` for the server's etcd; returns its output.
     pub fn etcdctl(&self, words: &[&str], input: &str) -> String {
-        let mut process = Command::new(peer("etcdctl").expect("etcdctl is built with etcd"))
+        let mut process = Command::new(peer("etcdctl", "etcd").unwrap())
             .args(["--endpoints", &format!("http://127.0.0.1:{}", self.etcd_port)])
             .args(words)
             .stdin(Stdio::piped())
@@ -294,18 +279,6 @@ impl Drop for Kubernetes {
         if std::thread::panicking() {
             eprintln!("--- kube-apiserver\n{}", self.tail("kube-apiserver"));
         }
-    }
-}
-
-/// Repeats `look` until it returns a value.
-pub async fn until<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        if let Some(found) = look().await {
-            return found;
-        }
-        assert!(Instant::now() < deadline, "{what}: not within {PATIENCE:?}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
 

@@ -3,8 +3,9 @@
 use revoada_core::error::ErrorKind;
 use revoada_core::resource::Resource;
 use revoada_store::{ApplyAction, KindFilter, ListRequest, ReadOptions, StoreBackend, WatchRequest};
+use test_machines::until;
 
-use crate::support::{Kubernetes, apply, at, config, next, until, yaml};
+use crate::support::{Kubernetes, PATIENCE, apply, at, config, next, yaml};
 
 /// Returns the definition of the kind Gauge: its versions, each with true if it is served; the last one is stored.
 fn gauges(versions: &[(&str, bool)]) -> String {
@@ -46,12 +47,12 @@ async fn a_kind_that_moves_to_another_version_is_followed_there() {
     apply(&backend, config("a", "1")).await.unwrap();
 
     define(&server, &[("v1alpha1", true), ("v1", true)]);
-    until("the new version can be written", async || {
+    until("the new version can be written", PATIENCE, async || {
         apply(&backend, gauge("v1", "w")).await.ok()
     })
     .await;
     define(&server, &[("v1alpha1", false), ("v1", true)]);
-    until("it is read in the version that is left", async || {
+    until("it is read in the version that is left", PATIENCE, async || {
         let others = backend.get(&config("a", "").reference, ReadOptions::LINEARIZABLE).await;
         others.expect("other kinds are read all the time");
         let got = backend.get(&gauge("v1", "").reference, ReadOptions::LINEARIZABLE).await;
@@ -86,7 +87,7 @@ async fn one_kind_in_trouble_is_the_trouble_of_those_who_ask_for_it() {
         r#"{"strategy":"Webhook","webhook":{"clientConfig":{"url":"https://127.0.0.1:1/convert"},"conversionReviewVersions":["v1"]}}"#,
     );
     let (gauge, config) = (gauge("v1", "").reference, config("a", "").reference);
-    until("who asks for it is told", async || {
+    until("who asks for it is told", PATIENCE, async || {
         let others = backend.get(&config, ReadOptions::LINEARIZABLE).await;
         others.expect("other kinds are read all the time");
         assert!(
@@ -115,7 +116,7 @@ async fn one_kind_in_trouble_is_the_trouble_of_those_who_ask_for_it() {
     assert!(format!("{health:?}").contains("Gauge cannot be searched"), "{health:?}");
 
     convert(r#"{"strategy":"None","webhook":null}"#);
-    until("it is read again", async || {
+    until("it is read again", PATIENCE, async || {
         backend.get(&gauge, ReadOptions::LINEARIZABLE).await.ok()
     })
     .await;
@@ -135,7 +136,7 @@ async fn an_etcd_that_is_killed_under_its_server_costs_no_event() {
     let request = WatchRequest::of(KindFilter::of("", "ConfigMap")).after(first.revision);
     let mut watch = backend.watch(request).await.unwrap();
     server.kill_etcd();
-    until("readers are told that nothing is heard", async || {
+    until("readers are told that nothing is heard", PATIENCE, async || {
         let stale = backend.get(&first.reference, ReadOptions::STALE).await;
         assert!(stale.is_ok(), "what is at hand is still served");
         backend.get(&first.reference, ReadOptions::LINEARIZABLE).await.err()
@@ -143,7 +144,7 @@ async fn an_etcd_that_is_killed_under_its_server_costs_no_event() {
     .await;
     server.run_etcd();
     for (name, value) in [("a", "2"), ("b", "1")] {
-        until("writes are confirmed again", async || {
+        until("writes are confirmed again", PATIENCE, async || {
             apply(&backend, config(name, value)).await.ok()
         })
         .await;
@@ -166,7 +167,7 @@ async fn an_etcd_that_was_restored_from_a_backup_is_read_anew() {
         apply(&backend, config(name, "before")).await.unwrap();
     }
     server.with_files_of_etcd("etcd", "backup").await;
-    until("writes are confirmed again", async || {
+    until("writes are confirmed again", PATIENCE, async || {
         apply(&backend, config("changed", "after")).await.ok()
     })
     .await;
@@ -202,7 +203,7 @@ async fn an_etcd_that_was_restored_from_a_backup_is_read_anew() {
         "modified changed",
     ];
     assert_eq!(told, expected);
-    let written = until("writes are confirmed again", async || {
+    let written = until("writes are confirmed again", PATIENCE, async || {
         apply(&backend, config("changed", "again")).await.ok()
     })
     .await;

@@ -6,8 +6,9 @@ use std::os::unix::fs::PermissionsExt as _;
 use revoada_bridges::kube::{KubeApiServerBackend, KubeConfig, OpenKubeError};
 use revoada_core::error::ErrorKind;
 use revoada_store::{KindFilter, ListRequest, ReadOptions, StoreBackend};
+use test_machines::until;
 
-use crate::support::{Kubernetes, apply, config, until};
+use crate::support::{Kubernetes, PATIENCE, apply, config};
 
 #[tokio::test]
 async fn rights_are_the_servers_to_give() {
@@ -44,7 +45,7 @@ async fn rights_are_the_servers_to_give() {
             "--user=viewer",
         ])
         .unwrap();
-    let got = until("it may be read", async || {
+    let got = until("it may be read", PATIENCE, async || {
         viewer.get(&reference, ReadOptions::LINEARIZABLE).await.ok()
     })
     .await;
@@ -65,7 +66,7 @@ async fn rights_are_the_servers_to_give() {
 
     // Objects that may not be read any more are not returned from the mirror.
     server.kubectl(&["delete", "clusterrolebinding", "reader"]).unwrap();
-    until("it may not be read any more", async || {
+    until("it may not be read any more", PATIENCE, async || {
         let refused = viewer.get(&reference, ReadOptions::STALE).await.err()?;
         (refused.kind() == ErrorKind::Denied).then_some(())
     })
@@ -143,7 +144,7 @@ async fn a_token_that_is_over_is_replaced_while_the_backend_runs() {
     server.tokens(&[("other-token", "admin", "system:masters")]);
     server.run();
     for backend in [&by_file, &by_plugin] {
-        let refused = until("the token is refused", async || {
+        let refused = until("the token is refused", PATIENCE, async || {
             let refused = apply(backend, config("a", "2")).await.err()?;
             let told = backend.health().await;
             let is_told = told
@@ -158,11 +159,11 @@ async fn a_token_that_is_over_is_replaced_while_the_backend_runs() {
     fs::write(&file, "other-token\n").unwrap();
     fs::write(&plugins_token, "other-token").unwrap();
     for backend in [&by_file, &by_plugin] {
-        until("the new token is shown", async || {
+        until("the new token is shown", PATIENCE, async || {
             apply(backend, config("a", "3")).await.ok()
         })
         .await;
-        until("it is well again", async || {
+        until("it is well again", PATIENCE, async || {
             backend.health().await.is_healthy().then_some(())
         })
         .await;

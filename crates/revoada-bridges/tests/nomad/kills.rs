@@ -8,9 +8,10 @@ use std::time::Duration;
 use revoada_bridges::nomad::NomadHttpBackend;
 use revoada_core::error::ErrorKind;
 use revoada_store::{KindFilter, StoreBackend, WatchEvent, WatchRequest};
+use test_machines::until;
 
 use crate::agent::Agent;
-use crate::support::{apply, backend, job, next, until, value_of};
+use crate::support::{PATIENCE, apply, backend, job, next, value_of};
 
 const KILLS: usize = 20;
 const WRITERS: usize = 4;
@@ -39,9 +40,15 @@ async fn an_agent_is_killed_again_and_again_and_nothing_is_lost_or_told_twice() 
     agent.lose_answers(17);
     for _ in 0..KILLS {
         let enough = confirmed.load(Ordering::Relaxed) + WRITES;
-        until(async || (confirmed.load(Ordering::Relaxed) >= enough).then_some(())).await;
+        until("more writes are confirmed", PATIENCE, async || {
+            (confirmed.load(Ordering::Relaxed) >= enough).then_some(())
+        })
+        .await;
         agent.kill().await;
-        until(async || (!backend.health().await.is_healthy()).then_some(())).await;
+        until("it is unhealthy", PATIENCE, async || {
+            (!backend.health().await.is_healthy()).then_some(())
+        })
+        .await;
         agent.run().await;
     }
     agent.lose_answers(0);
@@ -50,7 +57,10 @@ async fn an_agent_is_killed_again_and_again_and_nothing_is_lost_or_told_twice() 
     for writer in writers {
         outcomes.extend(writer.await.unwrap());
     }
-    until(async || apply(&*backend, job("last", "0")).await.ok()).await;
+    until("the last write is confirmed", PATIENCE, async || {
+        apply(&*backend, job("last", "0")).await.ok()
+    })
+    .await;
     let told = watcher.await.unwrap();
 
     // All changes, from the agent's own record.

@@ -11,9 +11,10 @@ use revoada_store::{
     WatchRequest,
 };
 use serde_json::json;
+use test_machines::until;
 
 use crate::agent::Agent;
-use crate::support::{WEB, apply, backend, config, has, job, next, parsed, until};
+use crate::support::{PATIENCE, WEB, apply, backend, config, has, job, next, parsed};
 
 #[tokio::test]
 async fn a_job_in_nomads_language_is_read_in_it_and_as_json() {
@@ -149,7 +150,10 @@ async fn no_revision_goes_back_with_a_server_that_was_restored() {
     let again = has(&*backend, "a", "1").await;
     assert!(again > newest, "a is at {again}, and {newest} was told");
     let exact = ApplyRequest::one(job("a", "4")).if_revision(again);
-    let applied = until(async || backend.apply(exact.clone()).await.ok()).await;
+    let applied = until("the write is confirmed", PATIENCE, async || {
+        backend.apply(exact.clone()).await.ok()
+    })
+    .await;
     assert!(applied[0].revision > again);
     assert_eq!(has(&*backend, "a", "4").await, applied[0].revision);
 }
@@ -170,7 +174,7 @@ async fn a_server_that_was_restored_is_noticed_though_no_job_had_changed() {
     agent.with(|state| *state = kept);
     agent.run().await;
     let gone = job("b", "").reference;
-    until(async || {
+    until("it is gone", PATIENCE, async || {
         let refused = backend.get(&gone, ReadOptions::LINEARIZABLE).await.err()?;
         (refused.kind() == ErrorKind::NotFound).then_some(())
     })
@@ -192,7 +196,7 @@ async fn revisions_stay_above_those_of_a_snapshot_for_every_node_and_after_every
     let taken = far.snapshot(&mut snapshot).await.unwrap().revision;
     let restored = one.restore(&mut snapshot.as_slice()).await.unwrap().revision;
     assert!(restored > taken && taken > agent.with(|state| state.index));
-    until(async || {
+    until("the other one has the revision", PATIENCE, async || {
         let listed = other.list(ListRequest::of(KindFilter::ANY)).await.ok()?;
         (listed.revision >= restored).then_some(())
     })
@@ -300,7 +304,7 @@ async fn a_write_says_whether_it_may_have_happened() {
     assert_eq!(refused.kind(), ErrorKind::Invalid, "{refused}");
 
     agent.lose_answers(1);
-    let unknown = until(async || {
+    let unknown = until("the agent is reached", PATIENCE, async || {
         let error = apply(&*backend, job("a", "3")).await.err()?;
         (error.kind() != ErrorKind::Unavailable).then_some(error)
     });
@@ -309,7 +313,10 @@ async fn a_write_says_whether_it_may_have_happened() {
     has(&*backend, "a", "3").await;
 
     agent.kill().await;
-    until(async || (!backend.health().await.is_healthy()).then_some(())).await;
+    until("it is unhealthy", PATIENCE, async || {
+        (!backend.health().await.is_healthy()).then_some(())
+    })
+    .await;
     assert_eq!(
         apply(&*backend, job("a", "4")).await.unwrap_err().kind(),
         ErrorKind::Unavailable
@@ -318,7 +325,10 @@ async fn a_write_says_whether_it_may_have_happened() {
     let stale = backend.get(&reference, ReadOptions::STALE).await.unwrap();
     assert_eq!(crate::support::value_of(&stale.resource), "3");
     agent.run().await;
-    until(async || apply(&*backend, job("a", "4")).await.ok()).await;
+    until("writes are confirmed again", PATIENCE, async || {
+        apply(&*backend, job("a", "4")).await.ok()
+    })
+    .await;
     assert!(matches!(backend.health().await.checks[..], [ref reads, ref mirror] if reads.ok && mirror.ok));
 }
 

@@ -7,9 +7,10 @@ use revoada_bridges::limits::HTTP_CONNECTIONS_MAX;
 use revoada_core::resource::ResourceRef;
 use revoada_store::{ApplyRequest, KindFilter, ListRequest, MemoryBackend, ReadOptions, StoreBackend};
 use serde_json::json;
+use test_machines::until;
 
 use crate::agent::{Agent, Id, State};
-use crate::support::{WEB, apply, backend, has, job, parsed, until};
+use crate::support::{PATIENCE, WEB, apply, backend, has, job, parsed};
 
 fn id(name: &str) -> Id {
     ("default".to_owned(), name.to_owned())
@@ -36,13 +37,19 @@ async fn a_scaled_or_stopped_job_is_shown_as_it_is_and_a_restore_resets_it() {
     };
 
     agent.with(|state| state.operate(&id("web"), |job| job["TaskGroups"][0]["Count"] = json!(3)));
-    until(async || (spec().await?["TaskGroups"][0]["Count"] == 3).then_some(())).await;
+    until("the count has changed", PATIENCE, async || {
+        (spec().await?["TaskGroups"][0]["Count"] == 3).then_some(())
+    })
+    .await;
     backend.restore(&mut snapshot.as_slice()).await.unwrap();
     let count = agent.with(|state| state.jobs[&id("web")].value["TaskGroups"][0]["Count"].clone());
     assert_eq!((count, spec().await.unwrap()), (json!(2), web.content["spec"].clone()));
 
     agent.with(|state| state.operate(&id("web"), |job| job["Stop"] = json!(true)));
-    until(async || (spec().await?["Stop"] == true).then_some(())).await;
+    until("the job is stopped", PATIENCE, async || {
+        (spec().await?["Stop"] == true).then_some(())
+    })
+    .await;
     backend.restore(&mut snapshot.as_slice()).await.unwrap();
     assert_eq!(agent.with(|state| state.jobs[&id("web")].value["Stop"].clone()), false);
 }
@@ -55,7 +62,10 @@ async fn a_nomad_that_begins_again_without_jobs_has_none_of_its_old_ones() {
     agent.kill().await;
     agent.with(|state| *state = State::new());
     agent.run().await;
-    until(async || revisions(&*backend).await?.is_empty().then_some(())).await;
+    until("no job is left", PATIENCE, async || {
+        revisions(&*backend).await?.is_empty().then_some(())
+    })
+    .await;
 
     // Another job at the same index as the old one.
     let again = apply(&*backend, job("a", "2")).await.unwrap();
@@ -85,7 +95,7 @@ async fn all_nodes_have_the_same_revisions_after_nomad_was_restored() {
     assert!(has(&*one, "a", "1").await > newest);
     has(&*other, "a", "1").await;
     let late = backend(&agent).await;
-    until(async || {
+    until("all have the same revisions", PATIENCE, async || {
         let expected = revisions(&*late).await?;
         let are_equal = revisions(&*one).await? == expected && revisions(&*other).await? == expected;
         (are_equal && expected.len() == 2).then_some(())

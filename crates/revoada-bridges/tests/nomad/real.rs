@@ -1,7 +1,6 @@
 //! A real Nomad, where `cargo xtask peers nomad` has put one.
 
-use std::fs::{self, OpenOptions};
-use std::io::Write as _;
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
@@ -14,10 +13,11 @@ use revoada_store::conformance::run_in;
 use revoada_store::{ApplyAction, ApplyRequest, ReadOptions, StoreBackend};
 use serde_json::json;
 use tempfile::TempDir;
+use test_machines::{not_run, peer, until};
 
 use crate::operators::revisions;
 use crate::ports::reserved_port;
-use crate::support::{DIALECT, PATIENCE, WEB, apply, has, job, parsed, until};
+use crate::support::{DIALECT, PATIENCE, WEB, apply, has, job, parsed};
 
 /// A server without clients. `nomad agent -dev`, which has both, cannot restore its snapshots.
 const SERVER: &str = r#"
@@ -38,24 +38,7 @@ server {
 /// Returns the program, from the folder in `REVOADA_PEERS` or from that of `cargo xtask peers`. Without it the test is
 /// reported as not run, which is a failure if `CI` is set.
 fn program(test: &str) -> Option<PathBuf> {
-    let cached = || {
-        let home = || Some(PathBuf::from(std::env::var_os("HOME")?).join(".cache"));
-        let cache = std::env::var_os("XDG_CACHE_HOME").filter(|cache| !cache.is_empty());
-        Some(cache.map(PathBuf::from).or_else(home)?.join("revoada/peers/bin"))
-    };
-    let folder = std::env::var_os("REVOADA_PEERS").map(PathBuf::from).or_else(cached);
-    let program = folder.map(|folder| folder.join("nomad"));
-    let program = program.filter(|program| program.is_file());
-    if program.is_none() {
-        let reason = "it needs nomad: cargo xtask peers nomad";
-        assert!(std::env::var_os("CI").is_none(), "{test} was not run: {reason}");
-        println!("not run: {test}: {reason}");
-        if let Some(list) = std::env::var_os("REVOADA_NOT_RUN") {
-            let mut list = OpenOptions::new().create(true).append(true).open(list).unwrap();
-            writeln!(list, "{test}\t{reason}").unwrap();
-        }
-    }
-    program
+    peer("nomad", "nomad").inspect_err(|reason| not_run(test, reason)).ok()
 }
 
 /// An agent in a folder of its own. Dropping it kills it.
@@ -222,7 +205,10 @@ async fn a_real_nomad_is_asked_on_few_connections_and_its_changed_jobs_are_resto
     ];
     for (command, field, value) in changes {
         nomad.operate(command).await;
-        until(async || (spec().await?.pointer(field) == Some(&value)).then_some(())).await;
+        until("the change is seen", PATIENCE, async || {
+            (spec().await?.pointer(field) == Some(&value)).then_some(())
+        })
+        .await;
         node.restore(&mut snapshot.as_slice()).await.unwrap();
         assert_eq!(spec().await.unwrap(), web.content["spec"], "after {command:?}");
     }
@@ -243,7 +229,7 @@ async fn all_nodes_agree_after_a_real_nomad_was_restored_or_replaced() {
     assert!(has(&*one, "a", "1").await > newest);
     has(&*other, "a", "1").await;
     let late = nomad.backend().await;
-    until(async || {
+    until("all have the same revisions", PATIENCE, async || {
         let expected = revisions(&*late).await?;
         let are_equal = revisions(&*one).await? == expected && revisions(&*other).await? == expected;
         (are_equal && expected.len() == 2).then_some(())
@@ -251,5 +237,8 @@ async fn all_nodes_agree_after_a_real_nomad_was_restored_or_replaced() {
     .await;
 
     nomad.begin_again();
-    until(async || revisions(&*one).await?.is_empty().then_some(())).await;
+    until("no job is left", PATIENCE, async || {
+        revisions(&*one).await?.is_empty().then_some(())
+    })
+    .await;
 }

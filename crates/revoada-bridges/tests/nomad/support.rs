@@ -1,13 +1,14 @@
 //! Small jobs, and backends for them.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use revoada_bridges::nomad::{NomadConfig, NomadHttpBackend};
 use revoada_core::resource::{Resource, ResourceFormat};
 use revoada_store::conformance::ResourceDialect;
 use revoada_store::{ApplyRequest, ReadOptions, StoreBackend, StoreError, WatchEvent, WatchStream};
+use test_machines::until;
 
 use crate::agent::Agent;
 
@@ -96,7 +97,7 @@ pub async fn apply(backend: &dyn StoreBackend, resource: Resource) -> Result<u64
 /// Waits until a job has this value; returns its revision.
 pub async fn has(backend: &dyn StoreBackend, name: &str, value: &str) -> u64 {
     let reference = job(name, "").reference;
-    until(async || {
+    until("the backend has the value", PATIENCE, async || {
         let got = backend.get(&reference, ReadOptions::LINEARIZABLE).await.ok()?;
         (value_of(&got.resource) == value).then_some(got.revision)
     })
@@ -106,16 +107,4 @@ pub async fn has(backend: &dyn StoreBackend, name: &str, value: &str) -> u64 {
 pub async fn next(watch: &mut WatchStream) -> WatchEvent {
     let next = tokio::time::timeout(PATIENCE, futures::StreamExt::next(watch)).await;
     next.expect("a watch tells nothing").unwrap().unwrap()
-}
-
-/// Repeats `look` until it returns a value.
-pub async fn until<T>(look: impl AsyncFn() -> Option<T>) -> T {
-    let began = Instant::now();
-    loop {
-        if let Some(found) = look().await {
-            return found;
-        }
-        assert!(began.elapsed() < PATIENCE, "nothing came of it in {PATIENCE:?}");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
 }

@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::os::unix::net::UnixStream;
-use std::time::Duration;
 
 use revoada_core::error::ErrorKind;
 use revoada_store::{ApplyAction, ApplyRequest, ReadOptions, StoreBackend as _, StoreError};
@@ -277,12 +276,8 @@ async fn start(backend: &revoada_bridges::systemd::SystemdDbusBackend, name: &st
 
 /// Waits until systemd has no jobs.
 async fn until_jobs_end(host: &Host) {
-    let jobs_end = async {
-        while host.call(&["ListJobs"]).trim() != "a(usssoo) 0" {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    tokio::time::timeout(PATIENCE, jobs_end).await.unwrap();
+    let has_no_jobs = async || host.call(&["ListJobs"]).trim() == "a(usssoo) 0";
+    test_machines::until("systemd has no jobs", PATIENCE, has_no_jobs).await;
 }
 
 /// Starts the service `old`, and waits until it has restarted for the drop-in `nice`.

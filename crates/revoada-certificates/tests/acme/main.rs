@@ -16,7 +16,7 @@ use revoada_certificates::{
 };
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpListener;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 const PATIENCE: Duration = Duration::from_secs(120);
 const HTTP_PORT: u16 = 14_080;
@@ -114,14 +114,15 @@ impl MemoryCluster {
     }
 
     async fn until(&self, host: &str, holds: impl Fn(&CertificateStatus) -> bool) -> CertificateStatus {
-        let status = || self.issuer().status().hosts[host].clone();
-        let waiting = async {
-            while !holds(&status()) {
-                sleep(Duration::from_millis(20)).await;
+        test_machines::until(host, PATIENCE, async || {
+            let status = self.issuer().status().hosts[host].clone();
+            if holds(&status) {
+                Ok(status)
+            } else {
+                Err(format!("{status:?}"))
             }
-        };
-        assert!(timeout(PATIENCE, waiting).await.is_ok(), "{host}: {:?}", status());
-        status()
+        })
+        .await
     }
 
     async fn certificate(&self, host: &str) -> KeyedCertificate {

@@ -1,15 +1,15 @@
 //! Pebble, the test CA of Let's Encrypt, with a DNS server that resolves every name to one address.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::Write as _;
+use std::fs::{self, File};
 use std::net::{IpAddr, TcpStream};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::process::{Child, Command};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::json;
 use tempfile::TempDir;
+use test_machines::{not_run, peer, wait_until};
 
 const CA_PORT: u16 = 14_000;
 const MANAGEMENT_PORT: u16 = 14_001;
@@ -27,19 +27,10 @@ pub struct Pebble {
 
 /// Returns the folder of the peers. Without pebble the test is reported as not run, which is a failure if `CI` is set.
 fn peers(test: &str) -> Option<PathBuf> {
-    let cached = || Some(PathBuf::from(std::env::var_os("HOME")?).join(".cache/revoada/peers/bin"));
-    let folder = std::env::var_os("REVOADA_PEERS").map(PathBuf::from).or_else(cached);
-    let folder = folder.filter(|folder| folder.join("pebble").is_file());
-    if folder.is_none() {
-        let reason = "it needs pebble: cargo xtask peers pebble";
-        assert!(std::env::var_os("CI").is_none(), "{test} was not run: {reason}");
-        println!("not run: {test}: {reason}");
-        if let Some(list) = std::env::var_os("REVOADA_NOT_RUN") {
-            let mut list = OpenOptions::new().create(true).append(true).open(list).unwrap();
-            writeln!(list, "{test}\t{reason}").unwrap();
-        }
-    }
-    folder
+    let program = peer("pebble", "pebble")
+        .inspect_err(|reason| not_run(test, reason))
+        .ok()?;
+    Some(program.parent()?.to_owned())
 }
 
 impl Pebble {
@@ -95,11 +86,10 @@ impl Pebble {
             certificate: files.cert,
             processes,
         };
-        let deadline = Instant::now() + Duration::from_secs(120);
         for port in [CA_PORT, MANAGEMENT_PORT, DNS_PORT, DNS_MANAGEMENT_PORT] {
-            while TcpStream::connect((address, port)).is_err() {
-                assert!(Instant::now() < deadline, "nothing listens at {port}: {}", pebble.log());
-                std::thread::sleep(Duration::from_millis(20));
+            let listens = || TcpStream::connect((address, port)).is_ok();
+            if let Err(error) = wait_until(&format!("pebble listens at {port}"), Duration::from_secs(120), listens) {
+                panic!("{error}: {}", pebble.log());
             }
         }
         Some(pebble)

@@ -119,12 +119,8 @@ fn table(http: SocketAddr, replica: Option<(&str, SocketAddr)>) -> Option<ProxyT
 
 /// Waits until a port refuses connections. The child of another test has its socket between fork and exec.
 async fn until_closed(address: SocketAddr) {
-    let closed = async {
-        while TcpStream::connect(address).await.is_ok() {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    };
-    tokio::time::timeout(PATIENCE, closed).await.unwrap();
+    let is_closed = async || TcpStream::connect(address).await.is_err();
+    test_machines::until("the port is closed", PATIENCE, is_closed).await;
 }
 
 /// Returns the status of a request.

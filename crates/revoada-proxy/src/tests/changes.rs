@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
+use test_machines::until;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
@@ -25,7 +26,10 @@ async fn a_withdrawn_replica_is_in_use_until_its_last_request_ends() {
     assert_eq!(proxy.report().await.withdrawn_in_use, ["old".to_owned()].into());
     old.release.add_permits(1);
     expect(held, 200, &["old got"]).await;
-    until(async || proxy.report().await.withdrawn_in_use.is_empty()).await;
+    until("no withdrawn replica is in use", PATIENCE, async || {
+        proxy.report().await.withdrawn_in_use.is_empty()
+    })
+    .await;
     assert_eq!(proxy.report().await.counters["a.test/"].requests, 2);
 }
 
@@ -52,7 +56,10 @@ async fn a_request_waits_for_a_replica_and_passes_one_that_refuses() {
     let (web, (refusing, _socket)) = (EchoReplica::start("web").await, refusing_replica());
     let mut proxy = TestProxy::start(vec![route_to("a.test", &[])]).await;
     let waiting = proxy.post("a.test", "/");
-    until(async || proxy.report().await.counters.contains_key("a.test/")).await;
+    until("the route has counters", PATIENCE, async || {
+        proxy.report().await.counters.contains_key("a.test/")
+    })
+    .await;
     proxy
         .change(|table| table.routes = vec![route_to("a.test", &[&refusing, &web.replica])])
         .await;
@@ -154,7 +161,10 @@ async fn deploys_and_a_handover_of_the_ports_fail_no_request() {
     let clients: Vec<_> = clients.collect();
     let more_answers = async || {
         let before = answered.load(SeqCst);
-        until(async || answered.load(SeqCst) > before + 8).await;
+        until("more requests are answered", PATIENCE, async || {
+            answered.load(SeqCst) > before + 8
+        })
+        .await;
     };
     for deploy in 1..=6 {
         old.change(|table| table.routes = vec![route_to("a.test", &[&replicas[deploy % 2].replica])])

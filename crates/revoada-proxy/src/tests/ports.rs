@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::os::fd::AsFd as _;
 
 use rustix::net::{AddressFamily, SendAncillaryBuffer, SendAncillaryMessage, SendFlags, SocketFlags, SocketType};
+use test_machines::until;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UdpSocket, UnixListener};
 
@@ -48,7 +49,10 @@ async fn a_tcp_port_passes_the_clients_address_and_a_half_close() {
         .change(|table| table.proxy_protocol_from = vec!["127.0.0.1".parse().unwrap()])
         .await;
     // The wait for a header is short, which an overloaded machine may exceed.
-    until(async || ask().await == "192.0.2.1 sent data").await;
+    until("the port forwards", PATIENCE, async || {
+        ask().await == "192.0.2.1 sent data"
+    })
+    .await;
     proxy.change(|table| table.ports.clear()).await;
     assert_eq!(proxy.control.hello().await.unwrap().listening.len(), 2);
 }

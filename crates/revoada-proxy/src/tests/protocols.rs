@@ -12,6 +12,7 @@ use hyper::client::conn::http2;
 use hyper::{HeaderMap, Request};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use revoada_net::tls::{ClientTls, ServerTrust, TlsRules};
+use test_machines::until;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
@@ -193,7 +194,10 @@ async fn a_websocket_outlives_changes_of_the_table_and_h2c_is_no_way_past_the_ro
     proxy.change(|table| table.routes.clear()).await;
     assert_eq!(proxy.report().await.withdrawn_in_use.len(), 1);
     drop(client);
-    until(async || proxy.report().await.withdrawn_in_use.is_empty()).await;
+    until("no withdrawn replica is in use", PATIENCE, async || {
+        proxy.report().await.withdrawn_in_use.is_empty()
+    })
+    .await;
 }
 
 #[tokio::test]

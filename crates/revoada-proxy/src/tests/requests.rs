@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
+use test_machines::until;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 
@@ -133,7 +134,7 @@ async fn slow_headers_and_a_stalled_body_get_408() {
         "GET / HTTP/1.1\r\nHost: a.te",
         "POST / HTTP/1.1\r\nHost: a.test\r\nContent-Length: 9\r\n\r\nx",
     ] {
-        until(async || {
+        until("the slow request is refused", PATIENCE, async || {
             proxy
                 .send(slow)
                 .await

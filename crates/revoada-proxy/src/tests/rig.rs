@@ -15,6 +15,7 @@ use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
 use revoada_net::byte_stream::ByteStream;
+use test_machines::until;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UnixListener};
 use tokio::sync::Semaphore;
@@ -25,20 +26,11 @@ use crate::limits::TimeLimits;
 use crate::server::{ServerSettings, serve};
 use crate::table::*;
 
-const PATIENCE: Duration = Duration::from_secs(120);
+pub const PATIENCE: Duration = Duration::from_secs(120);
 
 /// Waits for a future, and fails the test if that takes very long.
 pub async fn soon<T>(future: impl Future<Output = T>) -> T {
     tokio::time::timeout(PATIENCE, future).await.expect("it never happened")
-}
-
-pub async fn until(mut is_met: impl AsyncFnMut() -> bool) {
-    soon(async {
-        while !is_met().await {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    })
-    .await;
 }
 
 pub struct TestProxy {
@@ -260,7 +252,10 @@ impl EchoReplica {
     }
 
     pub async fn has_requests(&self, count: usize) {
-        until(async || self.requests.load(SeqCst) >= count).await;
+        until("the requests have arrived", PATIENCE, async || {
+            self.requests.load(SeqCst) >= count
+        })
+        .await;
     }
 }
 

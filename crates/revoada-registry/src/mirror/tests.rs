@@ -17,6 +17,7 @@ use revoada_core::declaration::ContentStrategy;
 use revoada_core::keyspace::{KeyspaceOperation, KeyspaceOutcome, KeyspaceView, Revision};
 use revoada_store::{Consistency, Keyspace, KeyspaceError, MemoryKeyspace};
 use tempfile::TempDir;
+use test_machines::until;
 
 use self::upstream::{MockImage, MockLogin, MockUpstream};
 use super::{MirroredBlob, MirroredRepository, RegistryMirror, UpstreamCredentials};
@@ -24,6 +25,8 @@ use crate::{RegistryCode, RegistryError};
 
 /// The user and the password of a client, joined by a colon; empty for none.
 type TestCaller = &'static str;
+
+const PATIENCE: Duration = Duration::from_secs(60);
 
 const NOBODY: TestCaller = "";
 const ANA: TestCaller = "ana:ana's secret";
@@ -161,7 +164,7 @@ impl TestMirror {
     async fn pull(&self, image: &MockImage, caller: TestCaller) {
         assert_eq!(self.tag("1", caller).await, Ok(image.digest()));
         assert_eq!(self.blob(&image.layer, caller).await, Ok(()));
-        until(async || self.has(&image.layer).await).await;
+        until("the layer is stored", PATIENCE, async || self.has(&image.layer).await).await;
     }
 
     /// Returns true if a caller gets an image by digest, false if it is asked for credentials. All parts have to agree.
@@ -216,17 +219,6 @@ fn credentials(caller: TestCaller) -> Option<UpstreamCredentials> {
 
 async fn rest_of(stream: BlobStream) -> Vec<u8> {
     stream.try_collect::<Vec<Bytes>>().await.unwrap().concat()
-}
-
-async fn until(mut holds: impl AsyncFnMut() -> bool) {
-    let deadline = std::time::Instant::now() + Duration::from_secs(60);
-    while !holds().await {
-        assert!(
-            std::time::Instant::now() < deadline,
-            "the condition does not come about"
-        );
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
 }
 
 /// Moves the runtime's clock forward.

@@ -11,13 +11,14 @@ mod rig;
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{Ipv4Addr, TcpStream, UdpSocket};
 use std::os::unix::fs::PermissionsExt as _;
-use std::process::{Command, ExitCode};
+use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use revoada_switch::{Endpoint, PeerId, TunDevice};
 use rig::{Rig, echo, eventually, first_datagram, run, udp_address};
 use rustix::process::{Signal, kill_process};
+use test_machines::{isolated, left_out};
 
 type RigTest = fn(&mut Rig);
 
@@ -43,16 +44,6 @@ fn main() -> ExitCode {
     ExitCode::SUCCESS
 }
 
-fn in_namespace() -> Command {
-    let mut command = Command::new("unshare");
-    if !rustix::process::geteuid().is_root() {
-        command.arg("--map-root-user");
-    }
-    let path = std::env::var("PATH").unwrap_or_default();
-    command.arg("--net").env("PATH", format!("{path}:/usr/sbin:/sbin"));
-    command
-}
-
 fn run_tests(arguments: &[&str]) -> ExitCode {
     let has = |flag| arguments.contains(&flag);
     let filter = arguments
@@ -64,18 +55,14 @@ fn run_tests(arguments: &[&str]) -> ExitCode {
         chosen.iter().for_each(|name| println!("{name}: test"));
         return ExitCode::SUCCESS;
     }
-    let trial = in_namespace().args(["ip", "tuntap", "add", "mode", "tun"]).output();
+    let trial = isolated("ip").args(["tuntap", "add", "mode", "tun"]).output();
     if !trial.is_ok_and(|trial| trial.status.success()) {
-        chosen.drain(..).for_each(not_run);
+        let reason = "it needs network namespaces, /dev/net/tun and the program ip";
+        chosen.drain(..).for_each(|test| left_out(test, reason));
     }
     let (began, mut failed, program) = (Instant::now(), 0, std::env::current_exe().unwrap());
     for name in &chosen {
-        let has_passed = in_namespace()
-            .arg(&program)
-            .args(["inside", name])
-            .status()
-            .unwrap()
-            .success();
+        let has_passed = isolated(&program).args(["inside", name]).status().unwrap().success();
         println!("test {name} ... {}", if has_passed { "ok" } else { "FAILED" });
         failed += usize::from(!has_passed);
     }
@@ -88,16 +75,6 @@ fn run_tests(arguments: &[&str]) -> ExitCode {
         began.elapsed().as_secs_f64()
     );
     ExitCode::from(u8::from(failed > 0))
-}
-
-/// Reports a skipped test to `cargo xtask test`, which lists it.
-fn not_run(test: &str) {
-    let reason = "it needs network namespaces, /dev/net/tun and the program ip";
-    println!("not run: {test}: {reason}");
-    if let Some(list) = std::env::var_os("REVOADA_NOT_RUN") {
-        let mut list = std::fs::File::options().create(true).append(true).open(list).unwrap();
-        writeln!(list, "{test}\t{reason}").unwrap();
-    }
 }
 
 const MEGABYTE: usize = 1 << 20;

@@ -2,51 +2,41 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::io::{Read as _, Write as _};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
-use std::os::fd::AsFd as _;
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use revoada_switch::{Endpoint, PeerId, PeerRecord, SwitchHandle, SwitchReport, SwitchSettings};
 use rustix::process::{FlockType, Pid};
 use tempfile::TempDir;
+use test_machines::{HelperProcess, output_of, wait_until};
 use tokio::runtime::{Builder, Handle};
 use tokio::task::JoinHandle;
 
 pub const DEADLINE: Duration = Duration::from_secs(60);
 
-pub fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
-    let start = Instant::now();
-    while !holds() {
-        assert!(start.elapsed() < DEADLINE, "it does not happen that {what}");
-        std::thread::sleep(Duration::from_millis(10));
-    }
+pub fn eventually(what: &str, holds: impl FnMut() -> bool) {
+    wait_until(what, DEADLINE, holds).unwrap();
 }
 
 pub fn run(command: &str) {
-    let status = Command::new("sh").args(["-c", command]).status().unwrap();
-    assert!(status.success(), "{command}");
+    output_of(Command::new("sh").args(["-c", command])).unwrap();
 }
 
 /// The holder of one container's network.
 pub struct Container {
     pub address: Ipv4Addr,
-    pub holder: Child,
+    holder: HelperProcess,
 }
 
 impl Container {
     /// Runs `work` on a thread in the container's network.
     pub fn inside<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
-        let namespace = File::open(format!("/proc/{}/ns/net", self.holder.id())).unwrap();
-        let enter = || {
-            rustix::thread::move_into_link_name_space(namespace.as_fd(), None).unwrap();
-            work()
-        };
-        std::thread::scope(|scope| scope.spawn(enter).join().unwrap())
+        self.holder.network().run(work).unwrap()
     }
 
     pub fn udp(&self) -> UdpSocket {
@@ -65,13 +55,6 @@ impl Container {
         assert_eq!(from.ip(), self.address);
         std::thread::spawn(move || std::io::copy(&mut &served, &mut &served));
         client
-    }
-}
-
-impl Drop for Container {
-    fn drop(&mut self) {
-        drop(self.holder.kill());
-        drop(self.holder.wait());
     }
 }
 
@@ -112,7 +95,6 @@ pub fn udp_address(node: u16) -> SocketAddr {
 impl Rig {
     /// Starts the nodes 1 and 2, which know each other's keys.
     pub fn new() -> Self {
-        run("ip link set lo up");
         let runtime = Builder::new_current_thread().enable_all().build().unwrap();
         let handle = runtime.handle().clone();
         std::thread::spawn(move || runtime.block_on(std::future::pending::<()>()));
@@ -188,9 +170,7 @@ impl Rig {
         let mut command = Command::new("unshare");
         command.arg("--net").arg(std::env::current_exe().unwrap());
         command.args(["hold", &address.to_string()]).arg(&socket);
-        let mut holder = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-        let mut ready = BufReader::new(holder.stdout.take().unwrap());
-        ready.read_line(&mut String::new()).unwrap();
+        let holder = HelperProcess::start_and_await_line(&mut command).unwrap();
         let endpoint = Endpoint {
             node: PeerId(node.into()),
             networks: [network.to_owned()].into(),

@@ -5,9 +5,10 @@
 use std::io::{Read as _, Write as _};
 use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::{Value, json};
+use test_machines::wait_until;
 
 mod bench;
 mod mistakes;
@@ -19,8 +20,6 @@ use up_folder::UpTempDir;
 
 /// Time limit for any step of a cluster of debug builds on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(90);
-/// Polling interval.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A cluster that `up --detach` made in a folder of its own; dropping it takes everything away.
 struct Cluster(UpTempDir);
@@ -64,14 +63,9 @@ impl Cluster {
 
     /// Waits until a file contains a text.
     fn until_printed(&self, file: &str, text: &str) {
-        let deadline = Instant::now() + PATIENCE;
-        loop {
-            let reported = std::fs::read_to_string(self.path(file)).unwrap();
-            if reported.contains(text) {
-                return;
-            }
-            assert!(Instant::now() < deadline, "waited for {text:?}: {reported}");
-            std::thread::sleep(POLL_INTERVAL);
+        let read = || std::fs::read_to_string(self.path(file)).unwrap();
+        if let Err(error) = wait_until(&format!("{text:?} is printed"), PATIENCE, || read().contains(text)) {
+            panic!("{error}: {}", read());
         }
     }
 
@@ -101,16 +95,13 @@ impl Cluster {
 
     /// Waits until the status is `so`, and returns it.
     fn until(&self, what: &str, so: impl Fn(&Value) -> bool) -> Value {
-        let deadline = Instant::now() + PATIENCE;
-        loop {
+        let mut seen = String::new();
+        let status = wait_until(what, PATIENCE, || {
             let ran = self.run(&["status", "-o", "json"]);
-            if ran.code == 0 && so(&ran.json()) {
-                return ran.json();
-            }
-            let seen = [ran.stdout, ran.stderr].concat();
-            assert!(Instant::now() < deadline, "waited for {what}: {seen}");
-            std::thread::sleep(POLL_INTERVAL);
-        }
+            seen = format!("{}{}", ran.stdout, ran.stderr);
+            (ran.code == 0).then(|| ran.json()).filter(&so)
+        });
+        status.unwrap_or_else(|error| panic!("{error}: {seen}"))
     }
 
     /// Waits until all declared voters are alive and caught up, and every node is alive.
@@ -411,17 +402,10 @@ fn a_cluster_with_the_etcd_api_prints_its_endpoints_and_serves_them() {
 fn a_normal_start_logs_five_lines_and_a_failure_is_reported_with_what_to_do() {
     let cluster = Cluster::up(&["--topology", "quorum-3m", "--nodes", "3"]);
     cluster.whole();
-    let deadline = Instant::now() + PATIENCE;
     for number in 1..=3 {
         let name = format!("node/node-{number}");
-        let log = loop {
-            let log = cluster.run(&["logs", &name]).stdout;
-            if log.contains("ready") {
-                break log;
-            }
-            assert!(Instant::now() < deadline, "{log}");
-            std::thread::sleep(POLL_INTERVAL);
-        };
+        let read = || Some(cluster.run(&["logs", &name]).stdout).filter(|log| log.contains("ready"));
+        let log = wait_until(&format!("{name} logs that it is ready"), PATIENCE, read).unwrap();
         assert_eq!(log.lines().count(), 5, "{log}");
         assert!(!log.contains("ERROR"), "{log}");
         for (line, part) in log

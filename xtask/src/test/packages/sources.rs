@@ -34,7 +34,9 @@ pub fn install(target: &Path) -> Result<Result<String, String>> {
 /// Packages all crates of a clone, which makes cargo build each from its package.
 pub fn crates(target: &Path) -> Result<Result<String, String>> {
     let folder = OutsideFolder::prepare(target)?;
-    let mut command = folder.cargo(&["package", "--workspace", "--locked", "--manifest-path"]);
+    let mut command = folder.cargo(&["package", "--workspace", "--locked"]);
+    // These are never published, and depend on `test-machines`, which no registry has.
+    command.args(["--exclude=xtask", "--exclude=mirror-lab", "--manifest-path"]);
     let status = command.arg(folder.checkout().join("Cargo.toml")).status();
     Ok(passed(status.context("cannot start cargo package")?.success()))
 }

@@ -1,81 +1,34 @@
 //! A host with a real systemd of its own, for one test.
 
-use std::fs::{self, OpenOptions};
-use std::io::Write as _;
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::Command;
 
-use tempfile::TempDir;
+use test_machines::{BareSystemd, is_root, not_run, output_of, wait_until};
 
-/// Reports that a test did not run, and the reason. With `CI` set that is a failure: no test is skipped silently.
-fn not_run(test: &str, reason: &str) {
-    assert!(std::env::var_os("CI").is_none(), "{test} was not run: {reason}");
-    println!("not run: {test}: {reason}");
-    // The runner of all tests collects a list of these.
-    if let Some(list) = std::env::var_os("REVOADA_NOT_RUN") {
-        let mut list = OpenOptions::new().create(true).append(true).open(list).unwrap();
-        writeln!(list, "{test}\t{reason}").unwrap();
-    }
-}
+use super::PATIENCE;
 
 /// A systemd that runs as process 1 in namespaces of its own, until this is dropped.
-pub struct Host {
-    folder: TempDir,
-    process: Child,
-}
+pub struct Host(BareSystemd);
 
 impl Host {
     /// Boots a systemd, and waits until its bus answers. None if the test cannot run here, which is reported.
     pub fn boot(test: &str) -> Option<Self> {
-        if !rustix::process::geteuid().is_root() {
+        if !is_root() {
             not_run(test, "it needs root");
             return None;
         }
-        let folder = tempfile::Builder::new().prefix("rv-sd-").tempdir().unwrap();
-        let script = folder.path().join("boot.sh");
-        fs::write(&script, include_str!("boot.sh")).unwrap();
-        let output = fs::File::create(folder.path().join("output")).unwrap();
-        let process = Command::new("setsid")
-            .arg("bash")
-            .arg(&script)
-            .arg(folder.path())
-            .stdin(Stdio::null())
-            .stdout(output.try_clone().unwrap())
-            .stderr(output)
-            .spawn()
-            .unwrap();
-        let mut host = Self { folder, process };
-        let deadline = Instant::now() + Duration::from_secs(30);
-        while !host.answers() {
-            let has_ended = host.process.try_wait().unwrap().is_some();
-            if has_ended || Instant::now() > deadline {
-                let said = fs::read_to_string(host.folder.path().join("output")).unwrap();
-                // Most containers may not create namespaces.
-                not_run(test, &format!("no systemd can be booted here: {}", said.trim()));
-                return None;
-            }
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        // Most containers may not create namespaces.
+        let booted = BareSystemd::boot().inspect_err(|error| not_run(test, &format!("{error:#}")));
+        let host = Self(booted.ok()?);
+        wait_until("its bus answers", PATIENCE, || host.busctl(&["status"])).unwrap();
         Some(host)
-    }
-
-    fn answers(&self) -> bool {
-        self.folder.path().join("run/dbus/system_bus_socket").exists() && self.busctl(&["status"]).is_some()
     }
 
     /// Runs `busctl` on the host's bus; returns its output.
     fn busctl(&self, arguments: &[&str]) -> Option<String> {
         let mut command = Command::new("busctl");
-        let output = command
-            .arg(format!("--address={}", self.address()))
-            .args(arguments)
-            .output()
-            .unwrap();
-        output
-            .status
-            .success()
-            .then(|| String::from_utf8_lossy(&output.stdout).into_owned())
+        output_of(command.arg(format!("--address={}", self.address())).args(arguments)).ok()
     }
 
     /// Calls a method of systemd's manager, as another client would.
@@ -100,8 +53,7 @@ impl Host {
 
     /// Kills its bus, which systemd starts again on the next connection.
     pub fn kill_bus(&self) {
-        let group = fs::read_to_string(self.path("cgroup")).unwrap();
-        let processes = Path::new(group.trim()).join("system.slice/dbus.service/cgroup.procs");
+        let processes = self.0.group().unwrap().join("system.slice/dbus.service/cgroup.procs");
         for process in fs::read_to_string(processes).unwrap_or_default().lines() {
             let process = rustix::process::Pid::from_raw(process.parse().unwrap()).unwrap();
             // It may have exited by itself.
@@ -111,7 +63,7 @@ impl Host {
 
     /// Returns the address of its bus.
     pub fn address(&self) -> String {
-        format!("unix:path={}/run/dbus/system_bus_socket", self.folder.path().display())
+        format!("unix:path={}", self.0.bus_socket().display())
     }
 
     /// Starts the systemd of a user beside the machine's own; returns the user's home, and the address of the user's
@@ -133,11 +85,7 @@ impl Host {
         fs::write(self.path("units/user.service"), manager).unwrap();
         self.call(&["StartUnit", "ss", "user.service", "replace"]);
         let socket = self.path("run/user/0/bus");
-        let deadline = Instant::now() + Duration::from_secs(30);
-        while !socket.exists() {
-            assert!(Instant::now() < deadline, "the systemd of the user has no bus");
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        wait_until("the systemd of the user has a bus", PATIENCE, || socket.exists()).unwrap();
         (home, format!("unix:path={}", socket.display()))
     }
 
@@ -148,50 +96,11 @@ impl Host {
 
     /// Returns a path in the host's folder.
     pub fn path(&self, below: impl AsRef<Path>) -> PathBuf {
-        self.folder.path().join(below)
+        self.0.folder().join(below)
     }
 
     /// Returns the log of its systemd.
     pub fn log(&self) -> String {
-        fs::read_to_string(self.path("log")).unwrap_or_default()
+        self.0.log()
     }
-}
-
-impl Drop for Host {
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            let log = self.log();
-            let last: Vec<&str> = log.lines().rev().take(40).collect();
-            eprintln!("the end of the log of systemd:");
-            last.into_iter().rev().for_each(|line| eprintln!("{line}"));
-        }
-        let group = fs::read_to_string(self.path("cgroup")).unwrap_or_default();
-        let group = Path::new(group.trim());
-        if group
-            .file_name()
-            .is_some_and(|name| name.to_string_lossy().starts_with("rv-sd-"))
-        {
-            // Kills all processes at once; a tree of empty folders is left.
-            let _ = fs::write(group.join("cgroup.kill"), "1");
-            let _ = self.process.wait();
-            let deadline = Instant::now() + Duration::from_secs(10);
-            while remove_groups(group).is_err() && Instant::now() < deadline {
-                std::thread::sleep(Duration::from_millis(5));
-            }
-        } else {
-            let _ = self.process.kill();
-            let _ = self.process.wait();
-        }
-    }
-}
-
-/// Removes a cgroup and those below it.
-fn remove_groups(group: &Path) -> std::io::Result<()> {
-    for entry in fs::read_dir(group)? {
-        let entry = entry?;
-        if entry.file_type()?.is_dir() {
-            remove_groups(&entry.path())?;
-        }
-    }
-    fs::remove_dir(group)
 }

@@ -80,7 +80,10 @@ async fn a_repository_that_turns_private_is_closed_even_if_only_digests_are_pull
     mirror.pull(&image, NOBODY).await;
     upstream.state().is_private = true;
     skip(RECENT_TIME).await;
-    until(async || mirror.blob(&image.layer, NOBODY).await.is_err()).await;
+    until("the layer is refused", PATIENCE, async || {
+        mirror.blob(&image.layer, NOBODY).await.is_err()
+    })
+    .await;
     upstream.state().status = Some(503);
     assert!(!mirror.serves(&image, NOBODY).await);
 }

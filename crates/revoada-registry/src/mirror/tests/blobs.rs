@@ -31,7 +31,10 @@ async fn clients_and_nodes_share_one_download_that_streams_and_outlasts_its_clie
     assert!(rest_of(second).await == image.layer && rest_of(remote).await == image.layer);
     assert_eq!(upstream.count(DOWNLOAD), 1);
     let claim = format!("claim/{}", ImageDigest::of(&image.layer));
-    until(async || mirror.record(&claim).await.is_none()).await;
+    until("the claim has ended", PATIENCE, async || {
+        mirror.record(&claim).await.is_none()
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -50,7 +53,7 @@ async fn a_node_takes_over_the_download_of_one_that_has_stopped() {
 async fn a_client_that_stalls_holds_up_nobody_and_gets_the_rest_later() {
     let (upstream, image, mirror) = start(MockLogin::Basic, LAYER_BYTES).await;
     let stalled = mirror.open(&image.layer, NOBODY).await.unwrap();
-    until(async || {
+    until("the layer is stored", PATIENCE, async || {
         skip(CLIENT_STALL_MAX / 20).await;
         mirror.has(&image.layer).await
     })

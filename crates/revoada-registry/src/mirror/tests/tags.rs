@@ -50,7 +50,7 @@ async fn the_newest_known_tag_is_used_only_while_upstream_is_down() {
     upstream.state().hangs = true;
     let requests = upstream.count("");
     let wait = async {
-        until(async || upstream.count("") > requests).await;
+        until("upstream is asked", PATIENCE, async || upstream.count("") > requests).await;
         skip(SHORT_WAIT).await;
     };
     assert_eq!(tokio::join!(mirror.tag("1", NOBODY), wait).0, Ok(image.digest()));
@@ -78,7 +78,7 @@ async fn a_slow_node_does_not_leave_a_tag_set_back() {
     let gate = tokio_util::sync::CancellationToken::new();
     upstream.state().faults.push_back(MockFault::Held(gate.clone()));
     let overtake = async {
-        until(async || upstream.count("GET") == 1).await;
+        until("upstream is asked", PATIENCE, async || upstream.count("GET") == 1).await;
         let newer = upstream.push("1", 2, 100).digest();
         assert_eq!(slow.other_node().tag("1", NOBODY).await, Ok(newer));
         gate.cancel();
@@ -167,7 +167,7 @@ async fn a_tag_that_is_pulled_during_an_outage_outlasts_its_retention() {
     };
     tokio::select! {
         () = mirror.content.run() => unreachable!("it never ends"),
-        () = until(is_collected) => {}
+        () = until("it is collected", PATIENCE, is_collected) => {}
     }
 }
 
@@ -180,7 +180,7 @@ async fn a_node_that_waits_for_upstream_in_vain_serves_the_tag_that_another_has_
     let mut waiting = Box::pin(slow.tag("1", NOBODY));
     tokio::select! {
         _ = &mut waiting => unreachable!("upstream does not answer"),
-        () = until(async || upstream.count("") > requests) => {}
+        () = until("upstream is asked", PATIENCE, async || upstream.count("") > requests) => {}
     }
     upstream.state().hangs = false;
     let newer = upstream.push("1", 2, 100).digest();

@@ -5,34 +5,16 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustix::process::{Pid, Signal, geteuid, kill_process};
+use test_machines::{not_run, wait_until};
 
 const SOON: Duration = Duration::from_secs(60);
 
 /// Waits for a condition.
-pub fn until<T>(what: &str, mut check: impl FnMut() -> Option<T>) -> T {
-    let begun = Instant::now();
-    loop {
-        if let Some(found) = check() {
-            return found;
-        }
-        assert!(begun.elapsed() < SOON, "{what} takes too long");
-        sleep(Duration::from_millis(2));
-    }
-}
-
-/// Reports that a test did not run, and the reason. With `CI` set that is a failure: no test is skipped silently.
-fn not_run(test: &str, reason: &str) {
-    assert!(std::env::var_os("CI").is_none(), "{test} was not run: {reason}");
-    println!("not run: {test}: {reason}");
-    // The runner of all tests collects a list of these.
-    if let Some(list) = std::env::var_os("REVOADA_NOT_RUN") {
-        let mut list = OpenOptions::new().create(true).append(true).open(list).unwrap();
-        writeln!(list, "{test}\t{reason}").unwrap();
-    }
+pub fn until<T>(what: &str, check: impl FnMut() -> Option<T>) -> T {
+    wait_until(what, SOON, check).unwrap()
 }
 
 /// The hierarchies that tests use.
@@ -117,13 +99,12 @@ impl TestCgroup {
 
 impl Drop for TestCgroup {
     fn drop(&mut self) {
-        let begun = Instant::now();
-        while self.0.exists() && begun.elapsed() < SOON {
+        drop(wait_until("the group is removed", SOON, || {
             for pid in self.processes("").into_iter().filter_map(Pid::from_raw) {
                 let _ = kill_process(pid, Signal::KILL);
             }
             Self::remove(&self.0);
-            sleep(Duration::from_millis(2));
-        }
+            !self.0.exists()
+        }));
     }
 }

@@ -1,16 +1,14 @@
 //! The ingress with real containers: the example of its page, and updates under load.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
-use std::os::fd::AsFd as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 
-use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use serde_json::Value;
 
 use super::JobsRig;
@@ -210,10 +208,10 @@ impl PostingClients {
     fn start(hosts: &Hosts, count: usize, targets: &[usize]) -> Self {
         let should_stop = Arc::new(AtomicBool::new(false));
         let spawn = |target: &usize| {
-            let network = File::open(Path::new("/run/netns").join(hosts.name(0))).unwrap();
+            let network = hosts.network(0);
             let (address, should_stop) = (SocketAddr::new(Hosts::address(*target), 80), should_stop.clone());
             thread::spawn(move || {
-                move_into_link_name_space(network.as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
+                let _entered = network.enter().unwrap();
                 let (mut successes, mut failures, mut open) = (0, Vec::new(), None);
                 while !should_stop.load(Ordering::Relaxed) && failures.len() < 10 {
                     let connect = || {

@@ -74,8 +74,7 @@ impl JobsRig {
         let addresses: Vec<IpAddr> = hosts.addresses();
         let mut cluster = TestCluster::prepare_as_at(topology, &addresses, declare);
         for (host, node) in cluster.nodes.iter_mut().enumerate() {
-            // Unlike `ip netns exec`, it leaves the cgroups in sight.
-            node.launcher = vec!["nsenter".to_owned(), format!("--net=/run/netns/{}", hosts.name(host))];
+            node.launcher = hosts.network(host).launcher().into();
         }
         Self { cluster }.without_engine()
     }

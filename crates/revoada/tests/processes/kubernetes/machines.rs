@@ -30,7 +30,7 @@ pub const PROGRAMS_OF_MACHINES: usize = 3;
 /// For how long a client in a Pod may be without an answer while a machine is gone and nobody knows it yet. Each fifth attempt goes to a
 /// Pod that was there, and costs a second: so many in a row are as good as impossible.
 const UNANSWERED_MAX: Duration = Duration::from_secs(10);
-pub const DROP_IN: &str = include_str!("../support/kubelet.conf");
+pub const DROP_IN: &str = test_machines::KubeletMachines::KUBELET_DROP_IN;
 
 /// The machines go first: what runs there writes into the folder of the cluster.
 pub struct World {

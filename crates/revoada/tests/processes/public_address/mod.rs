@@ -6,20 +6,18 @@ mod floating;
 mod pebble;
 mod power;
 
-use std::fs::File;
 use std::io::{Read as _, Write as _};
 use std::net::{IpAddr, SocketAddr, TcpStream};
-use std::os::fd::AsFd as _;
 use std::process::Command;
 use std::time::Duration;
 
 use revoada::core::declaration::DraftDeclaration;
 use revoada_net::tls::{ClientTls, ServerTrust, TlsRules};
 use rustix::process::{Pid, Signal, kill_process};
-use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use rustls::ClientConnection;
 use rustls::pki_types::CertificateDer;
 use serde_json::Value;
+use test_machines::EnteredNamespace;
 
 use crate::jobs::JobsRig;
 use crate::jobs::rig::printed;
@@ -32,27 +30,9 @@ const FLOATING: &str = "10.99.0.100";
 /// For anything that waits for a restart of the ingress or for a CA.
 const LONG_PATIENCE: Duration = Duration::from_secs(4 * PATIENCE.as_secs());
 
-/// Keeps this thread, and the processes that it starts, in the network of a host.
-struct OnHost(File);
-
-impl OnHost {
-    fn enter(hosts: &Hosts, host: usize) -> Self {
-        let before = File::open("/proc/thread-self/ns/net").unwrap();
-        let namespace = File::open(format!("/run/netns/{}", hosts.name(host))).unwrap();
-        move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
-        Self(before)
-    }
-}
-
-impl Drop for OnHost {
-    fn drop(&mut self) {
-        move_into_link_name_space(self.0.as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
-    }
-}
-
 /// Three servers and a client. Dropping it ends all processes on the servers.
 struct Lan {
-    _client: OnHost,
+    _client: EnteredNamespace,
     hosts: Hosts,
 }
 
@@ -60,7 +40,7 @@ impl Lan {
     fn new() -> Self {
         let hosts = Hosts::new(SERVERS + 1);
         Self {
-            _client: OnHost::enter(&hosts, CLIENT),
+            _client: hosts.network(CLIENT).enter().unwrap(),
             hosts,
         }
     }
@@ -69,10 +49,7 @@ impl Lan {
     async fn cluster(&self, declare: fn(&mut DraftDeclaration)) -> JobsRig {
         let mut cluster = TestCluster::prepare_as_at("quorum-3m", &self.hosts.addresses()[..SERVERS], declare);
         for (host, node) in cluster.nodes.iter_mut().enumerate() {
-            node.launcher = vec![
-                "nsenter".to_owned(),
-                format!("--net=/run/netns/{}", self.hosts.name(host)),
-            ];
+            node.launcher = self.hosts.network(host).launcher().into();
             node.config.jobs.get_or_insert_default().engine = Some("/bin/false".into());
         }
         let mut rig = JobsRig { cluster };

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use super::{FLOATING, LONG_PATIENCE, Lan, OnHost, SERVERS, floating_at, patiently, status_when};
+use super::{FLOATING, LONG_PATIENCE, Lan, SERVERS, floating_at, patiently, status_when};
 use crate::jobs::rig::declare;
 use crate::support::{Hosts, missing, not_run, until};
 
@@ -52,7 +52,7 @@ async fn with_revoada(phase: Duration) -> f64 {
 async fn with_keepalived(phase: Duration) -> f64 {
     let (lan, folder) = (Lan::new(), tempfile::tempdir().unwrap());
     let start = |host: usize| {
-        let (_there, file) = (OnHost::enter(&lan.hosts, host), |name: &str| {
+        let (_there, file) = (lan.hosts.network(host).enter().unwrap(), |name: &str| {
             folder.path().join(format!("{name}-{host}"))
         });
         let priority = 100 - 10 * host;

@@ -11,7 +11,7 @@ use std::process::{Child, ChildStdin, Command, Stdio};
 
 use rustix::fs::{FallocateFlags, fallocate, major, minor, statvfs};
 
-use super::tools::missing;
+use super::missing;
 use super::{NodeProcess, TestCluster};
 
 /// Writes to a slow disk in a second, of whatever size: a sync is some of them.

@@ -3,10 +3,8 @@
 //!
 //! Rejected: tonic's own transport. It reconnects by itself, and then nobody knows which process got a request.
 
-use std::fs::File;
 use std::io;
 use std::net::{SocketAddr, TcpStream as StdStream};
-use std::os::fd::AsFd as _;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -19,7 +17,7 @@ use revoada_etcd_api::etcdserverpb::kv_client::KvClient;
 use revoada_etcd_api::etcdserverpb::lease_client::LeaseClient;
 use revoada_etcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use revoada_etcd_api::etcdserverpb::watch_client::WatchClient;
-use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
+use test_machines::NetworkNamespace;
 use tokio::net::TcpStream;
 use tonic::body::Body;
 use tonic::codegen::Service;
@@ -61,14 +59,12 @@ impl EtcdEndpoint {
     }
 }
 
-/// A socket belongs to the namespace that its thread was in, wherever it is used then; so a thread enters it for this
-/// alone, and ends.
 async fn connect_in(namespace: &str, address: SocketAddr) -> io::Result<StdStream> {
-    let file = File::open(format!("/run/netns/{namespace}"))?;
+    let network = NetworkNamespace::named(namespace);
     let (done, opened) = tokio::sync::oneshot::channel();
     std::thread::spawn(move || {
         let connect = || {
-            move_into_link_name_space(file.as_fd(), Some(LinkNameSpaceType::Network))?;
+            let _entered = network.enter()?;
             let stream = StdStream::connect_timeout(&address, CONNECT)?;
             stream.set_nonblocking(true)?;
             Ok(stream)

@@ -22,7 +22,6 @@ pub mod wire;
 use std::time::Duration;
 
 use revoada_mesh::failpoints::Failpoint;
-use tokio::time::Instant;
 
 pub use crate::ports::reserved_port;
 pub use addresses::{free_address, own_loopback};
@@ -39,7 +38,8 @@ pub use machines::Machines;
 pub use recorder::{Chance, Recorder};
 pub use site::{Machine, Site};
 pub use strace::{Strace, Sync};
-pub use tools::{judged_by_porcupine, left_out, library_for_clocks, missing, not_run, peer};
+pub use test_machines::{left_out, missing, not_run, peer, until};
+pub use tools::{judged_by_porcupine, library_for_clocks};
 pub use up_folder::UpTempDir;
 
 /// Failpoints that every node reaches on any write, regardless of which node leads.
@@ -58,18 +58,3 @@ pub const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// For anything that needs elections, replacements or restarts: they take about a second, and far longer on a machine
 /// that runs other tests besides.
 pub const PATIENCE: Duration = Duration::from_secs(30);
-
-/// Waits for a condition. Panics with what was seen last when it does not come about within `limit`.
-pub async fn until<T>(what: &str, limit: Duration, mut look: impl AsyncFnMut() -> Result<T, String>) -> T {
-    let deadline = Instant::now() + limit;
-    loop {
-        match look().await {
-            Ok(seen) => return seen,
-            Err(seen) => assert!(
-                Instant::now() < deadline,
-                "not within {limit:?}: {what}; last seen: {seen}"
-            ),
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
-}

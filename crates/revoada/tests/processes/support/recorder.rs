@@ -17,10 +17,9 @@ use revoada::core::resource::ResourceFormat;
 use revoada_sim::client_history::{self, ClientOperation, ClientOperationKind, ClientOperationOutcome};
 use tokio::task::JoinHandle;
 
-use super::POLL_INTERVAL;
 use super::caller::{Caller, counted};
 use super::cluster::config_map;
-use super::tools::{judged_by_porcupine, not_run};
+use super::{POLL_INTERVAL, judged_by_porcupine, not_run};
 
 const WAITS: ClientOptions = ClientOptions {
     connect_timeout: Duration::from_secs(1),

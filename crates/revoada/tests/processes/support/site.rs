@@ -5,11 +5,11 @@ use std::io::Write as _;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
-use std::time::{Duration, Instant};
 
 use revoada::client::{Client, ClientOptions, Endpoint};
 use revoada::store::admin::{ClusterStatus, NodeStatus};
 use rustix::process::{Pid, Signal, kill_process};
+use test_machines::wait_until;
 
 use super::{PATIENCE, free_address, own_loopback, program, until};
 
@@ -118,10 +118,11 @@ impl Machine {
         let Some(pid) = pid_in(&self.folder) else { return };
         let _ = kill_process(pid, Signal::KILL);
         let has_ended = |status: String| status.contains("State:\tZ") && status.contains("Threads:\t1\n");
-        let (file, began) = (format!("/proc/{}/status", pid.as_raw_nonzero()), Instant::now());
-        while !fs::read_to_string(&file).map_or(true, has_ended) && began.elapsed() < PATIENCE {
-            std::thread::sleep(Duration::from_millis(5));
-        }
+        let file = format!("/proc/{}/status", pid.as_raw_nonzero());
+        // It also runs while a test fails, when a second panic would hide the first.
+        drop(wait_until("the node has ended", PATIENCE, || {
+            fs::read_to_string(&file).map_or(true, has_ended)
+        }));
     }
 
     pub fn failpoints(&self) -> PathBuf {

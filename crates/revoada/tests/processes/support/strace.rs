@@ -8,7 +8,7 @@ use std::process::{Child, ChildStderr, Command, Stdio};
 use std::time::Duration;
 
 use super::NodeProcess;
-use super::tools::missing;
+use super::missing;
 
 /// The system calls that make bytes durable.
 const CALLS: &str = "trace=pwritev2,fdatasync,fsync,sync_file_range";

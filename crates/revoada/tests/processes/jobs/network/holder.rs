@@ -1,14 +1,13 @@
 //! A holder in a network namespace without containers, which the test enters and talks to as an agent does.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::{BufRead as _, BufReader, ErrorKind, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream, UdpSocket};
-use std::os::fd::AsFd as _;
 use std::os::unix::net::UnixStream;
 use std::process::{Child, Command};
 
-use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use serde_json::{Value, json};
+use test_machines::NetworkNamespace;
 
 use crate::support::{PATIENCE, missing, not_run, program, until};
 
@@ -50,13 +49,9 @@ impl TestHolder {
         .await;
         let settings = json!({"device": {"address": "10.197.0.1", "prefix_length": 16}});
         assert_eq!(holder.ask(&json!({"Configure": settings})), json!({"Ok": ""}));
-        let namespace = File::open(format!("/proc/{}/ns/net", holder.process.id())).unwrap();
-        std::thread::scope(|scope| {
-            scope.spawn(|| {
-                move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
-                test(&holder);
-            });
-        });
+        NetworkNamespace::of_process(holder.process.id())
+            .run(|| test(&holder))
+            .unwrap();
     }
 
     fn ask(&self, request: &Value) -> Value {

@@ -6,12 +6,11 @@ mod services;
 
 use std::fs;
 use std::net::UdpSocket;
-use std::os::fd::AsFd as _;
 use std::process::Command;
 
 use rustix::process::{Pid, Signal, kill_process};
-use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use serde_json::{Value, json};
+use test_machines::NetworkNamespace;
 
 use super::JobsRig;
 use super::containers::with_podman;
@@ -92,9 +91,9 @@ impl TestContainer {
 
     /// Answers every query on its UDP port 53 with 192.0.2.7, until none comes for a long time. busybox has no server for UDP.
     fn serve_dns(&self) {
-        let namespace = fs::File::open(format!("/proc/{}/ns/net", self.pid)).unwrap();
+        let network = NetworkNamespace::of_process(&self.pid);
         std::thread::spawn(move || {
-            move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
+            let _entered = network.enter().unwrap();
             let (socket, mut query) = (UdpSocket::bind("0.0.0.0:53").unwrap(), [0; 512]);
             socket.set_read_timeout(Some(20 * PATIENCE)).unwrap();
             let (header, record) = (

@@ -1,34 +1,47 @@
 #!/usr/bin/env bash
-# A test host for everything that talks to systemd: boots a real one as PID 1 of namespaces of its own, with a D-Bus of its
-# own, under the folder D. Needs root, systemd, dbus-daemon and util-linux, and about a third of a second.
+# Boots the host's systemd as PID 1 of its own namespaces, with its own D-Bus, under the folder D. It ends with the process
+# that started it. Needs root, systemd, dbus-daemon and util-linux.
 #
-#   setsid bash boot.sh /tmp/t1 </dev/null >/tmp/t1.out 2>&1 &
-#   busctl --address=unix:path=/tmp/t1/run/dbus/system_bus_socket list
+#   setsid bash bare_systemd.sh D [podman] &
 #
-# Its unit files are in D/run/systemd/system, which it sees as /run/systemd/system. It ends with the process that started
-# it; all of it is killed by `echo 1 >CG/cgroup.kill`, where CG is what D/cgroup names.
+# With `podman` it also has its own network, /var/lib and storage of containers. D/cgroup names its control group.
 #
-# Never start a systemd outside of a cgroup and a cgroup namespace of its own: it moves every process of the machine into
-# its slices. Where the machine has controllers of cgroup v1, MemoryMax=, TasksMax= and CPUQuota= do nothing in here.
+# systemd is never started outside a cgroup and a cgroup namespace of its own: it moves every process that it finds into its
+# own slices. On a machine with cgroup v1 controllers it has none, so limits of memory and CPU do nothing in here.
 set -eu
-D=${1:?usage: boot.sh FOLDER}
+D=$1 PODMAN=${2:-}
 U=$D/units
 CG=/sys/fs/cgroup
 if [ -d "$CG/unified" ]; then CG=$CG/unified; fi
 CG=$CG/$(basename "$D")
 mkdir -p "$D/run/systemd/system" "$D/run/dbus" "$U" "$CG"
 echo "$CG" >"$D/cgroup"
+if [ "$PODMAN" ]; then
+  mkdir "$D/lib" "$D/lib.work" "$D/podman"
+  cp -r /etc/containers "$D/containers"
+  printf '%s\n' '[containers]' 'default_ulimits=["nofile=20000:20000","nproc=32768:32768"]' 'pids_limit=0' \
+    '[engine]' 'cgroup_manager="cgroupfs"' 'events_logger="file"' 'runtime="runc"' >"$D/containers/containers.conf"
+  printf '%s\n' '[storage]' 'driver="overlay"' "graphroot=\"$D/podman\"" 'runroot="/run/containers/storage"' \
+    >"$D/containers/storage.conf"
+fi
 printf '[Unit]\nDefaultDependencies=no\nRequires=dbus.socket\nWants=dbus.service\nAfter=dbus.socket\n' >"$U/default.target"
 printf '[Unit]\nDefaultDependencies=no\n[Socket]\nListenStream=/run/dbus/system_bus_socket\nTriggerLimitIntervalSec=0\n' >"$U/dbus.socket"
 printf '[Unit]\nDefaultDependencies=no\nRequires=dbus.socket\nStartLimitIntervalSec=0\n[Service]\nType=notify\nExecStart=/usr/bin/dbus-daemon --system --address=systemd: --nofork --nopidfile --systemd-activation --syslog-only\n' >"$U/dbus.service"
 for unit in sysinit.target basic.target shutdown.target exit.target systemd-exit.service umount.target final.target; do
   ln -sf "/lib/systemd/system/$unit" "$U/"
 done
-export D U
+export D U PODMAN
 echo 0 >"$CG/cgroup.procs"
-exec setpriv --pdeathsig KILL unshare --fork --kill-child -pmuiC --mount-proc --propagation private sh -ec '
+# The inner shell expands the variables.
+# shellcheck disable=SC2016
+exec setpriv --pdeathsig KILL unshare --fork --kill-child -pmuiC ${PODMAN:+--net} --mount-proc --propagation private sh -ec '
   mount --bind "$D/run" /run
   umount -R /sys/fs/cgroup; mount -t cgroup2 cgroup2 /sys/fs/cgroup
+  if [ "$PODMAN" ]; then
+    ip link set lo up
+    mount -t overlay overlay -o "lowerdir=/var/lib,upperdir=$D/lib,workdir=$D/lib.work" /var/lib
+    mount --bind "$D/containers" /etc/containers
+  fi
   mount --bind /proc/sys /proc/sys; mount -o remount,bind,ro /proc/sys
   mount --bind /proc/sys/net /proc/sys/net; mount -o remount,bind,rw /proc/sys/net
   mount -t tmpfs tmpfs /etc/systemd
