@@ -13,6 +13,7 @@ mod namespace;
 mod process;
 mod requirements;
 mod systemd_machine;
+mod virtual_machine;
 mod wait;
 mod wire;
 
@@ -26,6 +27,7 @@ pub use namespace::{EnteredNamespace, NetworkNamespace, isolated};
 pub use process::{BackgroundProcess, HelperProcess, child_of};
 pub use requirements::{left_out, missing, not_run, peer};
 pub use systemd_machine::SystemdMachine;
+pub use virtual_machine::{MachineImage, Processor, VirtualMachine};
 #[cfg(feature = "tokio")]
 pub use wait::until;
 pub use wait::{Observation, wait_until};

@@ -43,8 +43,8 @@ impl<'a> SystemdMachine<'a> {
             wire,
             number,
             debian: debian.folder()?,
-            folder: below.join(wire.namespace_of(number)),
-            shared: below.join(format!("{}-shared", wire.namespace())),
+            folder: wire.disk_folder(below, number),
+            shared: wire.shared_folder(below),
             process: None,
         };
         fs::create_dir_all(&machine.folder).with_context(|| format!("cannot create {}", machine.folder.display()))?;

@@ -43,6 +43,13 @@ impl Wire {
         self.drop_frames(&[format!("numgen random mod 100 < {percent}")])
     }
 
+    /// Drops so many of a hundred frames, at least one, from one of these machines to one of those.
+    pub fn lose_frames(&self, from: &[usize], to: &[usize], percent: u32) -> Result<()> {
+        // nftables refuses to compare with a number that cannot be drawn.
+        let last = percent.clamp(1, 100) - 1;
+        self.drop_frames(&[format!("{} numgen random mod 100 <= {last}", between(from, to))])
+    }
+
     /// Ends all cuts and losses, if there are any. A pulled cable stays pulled.
     pub fn heal(&self) -> Result<()> {
         self.nft("add table bridge faults; delete table bridge faults")

@@ -113,6 +113,16 @@ impl Wire {
         format!("{}-{machine}", self.switch)
     }
 
+    /// The folder in `below` that has the disk of a machine.
+    pub fn disk_folder(&self, below: &Path, machine: usize) -> PathBuf {
+        below.join(self.namespace_of(machine))
+    }
+
+    /// The folder in `below` that all machines mount as `/mnt/shared`.
+    pub(crate) fn shared_folder(&self, below: &Path) -> PathBuf {
+        below.join(format!("{}-shared", self.namespace()))
+    }
+
     /// A machine's network namespace.
     pub fn network_of(&self, machine: usize) -> NetworkNamespace {
         NetworkNamespace::named(&self.namespace_of(machine))
