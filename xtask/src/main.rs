@@ -5,6 +5,7 @@
 
 #![warn(clippy::unwrap_used)]
 
+mod application;
 mod bench;
 mod cargo;
 mod cli;
@@ -56,8 +57,9 @@ usage: cargo xtask COMMAND
       reproduces it.
   faults [--times N] [--jobs ROUNDS] [--only NAME] [-o json]
       Repeats the process tests N times, to find flaky tests.
-  soak --minutes M [--seed S] [-o json]
-      Runs real processes under load and random faults for M minutes.
+  soak [--application] --minutes M [--seed S] [-o json]
+      Runs real processes under load and random faults for M minutes; with
+      --application, a Compose application on three machines.
   package [--only x86-64|arm64] [--out DIR]
       Builds a static binary, a .deb, an .rpm and a container image.
   etcd-suite [TEST]…

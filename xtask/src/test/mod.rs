@@ -11,24 +11,25 @@ mod plan;
 mod released;
 mod report;
 mod scripts;
+mod stock_kernel;
 mod suites;
 pub mod tools;
 mod tutorial;
 
 use std::path::{Path, PathBuf};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 
 use crate::released::{BESIDE_CHECKOUT, OLD_PROGRAM};
-use crate::{cargo, docs, etcd_suite, kubernetes_suite, long, peers, tidy};
+use crate::{cargo, docs, etcd_suite, kubernetes_suite, long, peers, soak, tidy};
 use lanes::side_by_side;
 pub use plan::TestRunPlan;
 use plan::{
-    BUILD_PEERS, CARGO_DENY, CLIPPY, COMPILING, DOCUMENTATION_TESTS, ETCDS_OWN_TESTS, FORMAT, GENERATED_CODE,
-    INTEGRATION_TESTS, KUBERNETES_OWN_TESTS, LONG_RUNS, MANUAL, MANUAL_IN_CLONE, ONE_AT_A_TIME, PLANTED_BUGS,
-    Prerequisite, RELEASE_BUILD, RequiredBuilds, SIMULATION, STORAGE_BENCHMARK, SelectableStep, TIDY, TestRunLength,
-    UNIT_TESTS, WITHOUT_TEST_FEATURES,
+    APPLICATION_SOAK, BUILD_PEERS, CARGO_DENY, CLIPPY, COMPILING, DOCUMENTATION_TESTS, ETCDS_OWN_TESTS, FORMAT,
+    GENERATED_CODE, INTEGRATION_TESTS, KUBERNETES_OWN_TESTS, LONG_RUNS, MANUAL, MANUAL_IN_CLONE, ONE_AT_A_TIME,
+    PLANTED_BUGS, Prerequisite, RELEASE_BUILD, RequiredBuilds, SIMULATION, STORAGE_BENCHMARK, SelectableStep, TIDY,
+    TestRunLength, UNIT_TESTS, WITHOUT_TEST_FEATURES,
 };
 use report::{NotRun, TestRunReport, TestRunStep};
 use suites::CargoSuites;
@@ -48,6 +49,9 @@ pub const BINARY: &str = "REVOADA_BIN";
 
 /// Names the folder of the real peers to tests that start them.
 pub const PEERS: &str = "REVOADA_PEERS";
+
+/// The duration of the application's soak in a long run.
+const APPLICATION_SOAK_TIME: Duration = Duration::from_secs(5 * 60);
 
 /// Lists every step with the builds that it needs.
 fn selectable_steps() -> Result<Vec<SelectableStep>> {
@@ -70,10 +74,19 @@ fn selectable_steps() -> Result<Vec<SelectableStep>> {
         add(&[&name], None, &[TestProgram, ReleaseProgram]);
     }
     add(&[MANUAL], None, &[Peers, TestProgram, ReleaseProgram]);
-    add(&[ETCDS_OWN_TESTS], None, &[TestProgram, ReleaseProgram]);
+    add(
+        &[ETCDS_OWN_TESTS, stock_kernel::POWER_CUT],
+        None,
+        &[TestProgram, ReleaseProgram],
+    );
     add(&[PLANTED_BUGS, STORAGE_BENCHMARK, GENERATED_CODE], long, &[]);
     add(&packages::SELF_CONTAINED_STEPS, long, &[]);
     add(&[packages::LIBRARY, tutorial::STEP], long, &[ReleaseProgram]);
+    add(
+        &[stock_kernel::DISTRIBUTIONS, APPLICATION_SOAK],
+        long,
+        &[ReleaseProgram],
+    );
     add(&[RELEASE_BUILD, MANUAL_IN_CLONE], long, &[ReleaseProgram]);
     add(&[LONG_RUNS, KUBERNETES_OWN_TESTS], long, &[ReleaseProgram]);
     Ok(steps)
@@ -105,7 +118,7 @@ pub fn run(plan: &TestRunPlan) -> Result<bool> {
     // Peers wait for the network while cargo compiles.
     suites.peers = side_by_side(
         &mut report,
-        |report| real_peers(report, &builds),
+        |report| real_peers(report, &builds).inspect(|_| stock_kernel::prepare(report)),
         |report| match builds.tests {
             true => suites.compile(report),
             false => Ok(()),
@@ -138,6 +151,10 @@ pub fn run(plan: &TestRunPlan) -> Result<bool> {
 /// Runs the tests of CI. Most of them wait much, and the steps that only compute take the time that they leave.
 fn usual_steps(report: &mut TestRunReport, suites: &CargoSuites) -> Result<()> {
     suites.alone(report)?;
+    // An emulated machine needs a processor for itself.
+    if let Some(program) = program(suites) {
+        stock_kernel::power_cut(report, &program, &suites.target)?;
+    }
     side_by_side(
         report,
         |report| waiting_steps(report, suites),
@@ -187,6 +204,14 @@ fn long_steps(report: &mut TestRunReport, suites: &CargoSuites) -> Result<()> {
     let Some(binary) = &suites.release else { return Ok(()) };
     manual_step(report, MANUAL_IN_CLONE, || docs::check_in_clone(binary, &suites.target))?;
     tutorial::check(report, binary, &suites.target)?;
+    stock_kernel::power_cut(report, binary, &suites.target)?;
+    stock_kernel::distributions(report, binary, &suites.target)?;
+    step(report, APPLICATION_SOAK, || {
+        let outcome = soak::application::run(binary, &suites.target, 1, APPLICATION_SOAK_TIME);
+        Ok(outcome
+            .map(|summary| summary.to_string())
+            .map_err(|error| format!("{error:#}")))
+    })?;
     step(report, LONG_RUNS, || Ok(passed(long::run(binary)?)))?;
     step(report, KUBERNETES_OWN_TESTS, || {
         Ok(passed(kubernetes_suite::run(binary, &[])?))

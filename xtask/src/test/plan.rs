@@ -25,6 +25,7 @@ pub const PLANTED_BUGS: &str = "planted bugs";
 pub const STORAGE_BENCHMARK: &str = "the storage benchmark";
 pub const GENERATED_CODE: &str = "the generated code";
 pub const MANUAL_IN_CLONE: &str = "the manual in a clone";
+pub const APPLICATION_SOAK: &str = "the application's soak";
 pub const LONG_RUNS: &str = "long runs";
 pub const KUBERNETES_OWN_TESTS: &str = "Kubernetes' own tests";
 

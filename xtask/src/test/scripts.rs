@@ -28,10 +28,11 @@ const CHECKS: [(&[&str], &str); 3] = [
 ];
 
 /// The folders whose scripts are checked.
-const FOLDERS: [&str; 5] = [
+const FOLDERS: [&str; 6] = [
     "crates/revoada/tests/processes/support/",
     "examples/",
     "testing/machines/",
+    "xtask/src/application/",
     "xtask/src/conformance/",
     "xtask/src/test/",
 ];

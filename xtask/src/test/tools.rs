@@ -45,6 +45,7 @@ const TOOLS: &[SystemTool] = &[
     SystemTool::new("host-local", "containernetworking-plugins"),
     SystemTool::new("ssh-keygen", "openssh-client"),
     SystemTool::new("restic", "restic"),
+    SystemTool::new("/usr/bin/sqlite3", "sqlite3"),
     SystemTool::new("zstd", "zstd"),
     SystemTool::new("jq", "jq"),
     SystemTool::new("resize2fs", "e2fsprogs"),
@@ -64,7 +65,6 @@ const TOOLS: &[SystemTool] = &[
 pub const LONG_TOOLS: &[SystemTool] = &[
     SystemTool::new("pg_ctlcluster", "postgresql"),
     SystemTool::new("nginx", "nginx-light"),
-    SystemTool::new("sqlite3", "sqlite3"),
     SystemTool::new("keepalived", "keepalived"),
 ];
 

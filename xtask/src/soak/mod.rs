@@ -1,29 +1,39 @@
 //! `cargo xtask soak`: random faults and load on real processes, for some minutes.
 //!
-//! The soak itself is a test, `crates/revoada/tests/processes/soak`. It is a debug build, because only that has
+//! With `--application` it runs [`application`]. Otherwise the soak is a test, `crates/revoada/tests/processes/soak`. It is a debug build, because only that has
 //! failpoints. This process replaces itself by the test's, so that Ctrl-C reaches only that one.
+
+pub mod application;
 
 use std::io;
 use std::os::fd::AsFd as _;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
+use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
+use serde_json::json;
+use test_machines::SystemdMachine;
 
-use crate::{faults, peers, test};
+use crate::application::servers::DEBIAN_WITH_PODMAN;
+use crate::test::tools::{self, SystemTool};
+use crate::{cargo, faults, peers, test};
 
 const TEST: &str = "soak::real_processes_under_load_survive_random_faults";
 
 /// The arguments, for `--help`.
 pub const USAGE: &str = "\
-usage: cargo xtask soak --minutes M [--seed S] [-o json]
+usage: cargo xtask soak [--application] --minutes M [--seed S] [-o json]
 
 Runs real processes under load and random faults, and checks the history.
 
-  --minutes M  duration, at most a year; Ctrl-C stops early and checks the
-               history so far
-  --seed S     seed of the fault schedule (default: 1)
-  -o json      prints one JSON object
+  --application  runs a Compose application on three machines instead, under
+                 overlapping faults and operations, and checks its rows; needs
+                 root, and builds the release program unless REVOADA_BIN is set
+  --minutes M    duration, at most a year; without --application, Ctrl-C stops
+                 early and checks the history so far
+  --seed S       seed of the fault schedule (default: 1)
+  -o json        prints one JSON object
 
 Building the porcupine checker needs Go. Without porcupine, only the built-in
 checker runs, and the soak fails if CI is set. The JSON field `judges` lists
@@ -34,27 +44,32 @@ the checkers that ran.
 const MINUTES_MAX: f64 = 366.0 * 24.0 * 60.0;
 
 /// The arguments of the command.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq)]
 pub struct SoakTestPlan {
-    minutes: String,
-    seed: String,
+    minutes: f64,
+    seed: u64,
     json: bool,
+    is_of_application: bool,
 }
 
 impl SoakTestPlan {
     /// Reads the arguments; none where they are no plan.
     pub fn parse(arguments: &[&str]) -> Option<Self> {
-        let (mut minutes, mut seed, mut json) = (None, "1".to_owned(), false);
+        let (mut minutes, mut seed, mut json) = (None, 1, false);
+        let mut is_of_application = false;
         let mut words = arguments.iter();
         while let Some(word) = words.next() {
+            if *word == "--application" {
+                is_of_application = true;
+                continue;
+            }
             let value = words.next()?;
             match *word {
                 "--minutes" => {
                     let given = value.parse::<f64>().ok();
-                    given.filter(|given| *given > 0.0 && *given <= MINUTES_MAX)?;
-                    minutes = Some((*value).to_owned());
+                    minutes = Some(given.filter(|given| *given > 0.0 && *given <= MINUTES_MAX)?);
                 }
-                "--seed" => seed = value.parse::<u64>().ok()?.to_string(),
+                "--seed" => seed = value.parse().ok()?,
                 "-o" if *value == "json" => json = true,
                 _ => return None,
             }
@@ -63,13 +78,50 @@ impl SoakTestPlan {
             minutes: minutes?,
             seed,
             json,
+            is_of_application,
         })
     }
 }
 
-/// Builds the test and replaces this process by it. Returns only if that fails.
+/// Runs the soak that the plan names.
 pub fn run(plan: &SoakTestPlan) -> Result<bool> {
     test::install_tools();
+    match plan.is_of_application {
+        true => soak_application(plan).map(|()| true),
+        false => soak_processes(plan),
+    }
+}
+
+fn soak_application(plan: &SoakTestPlan) -> Result<()> {
+    tools::install_missing(&[SystemTool::new("debootstrap", "debootstrap")]);
+    if let Some(reason) = SystemdMachine::reason_not_to_boot(&DEBIAN_WITH_PODMAN) {
+        bail!("the soak cannot run here: {reason}");
+    }
+    let target = cargo::target()?;
+    let program = cargo::binary(&target, cargo::Profile::Release)?;
+    let summary = application::run(
+        &program,
+        &target,
+        plan.seed,
+        Duration::from_secs_f64(plan.minutes * 60.0),
+    )?;
+    if plan.json {
+        let object = json!({
+            "seed": plan.seed,
+            "rounds": summary.rounds,
+            "rows": summary.rows,
+            "events": summary.events,
+            "slowest_recovery_s": summary.slowest_recovery.as_secs_f64(),
+        });
+        println!("{object}");
+    } else {
+        println!("{summary}");
+    }
+    Ok(())
+}
+
+/// Builds the test and replaces this process by it. Returns only if that fails.
+fn soak_processes(plan: &SoakTestPlan) -> Result<bool> {
     // The result goes to our stdout, and the test gets that as its stdin: the test runner prints lines of its own to
     // the test's stdout.
     let reported = io::stdout().as_fd().try_clone_to_owned().context("stdout is closed")?;
@@ -87,8 +139,8 @@ pub fn run(plan: &SoakTestPlan) -> Result<bool> {
         .stdin(reported)
         .stdout(printed)
         .env("REVOADA_SOAK_TELLS", "stdin")
-        .env("REVOADA_SOAK_MINUTES", &plan.minutes)
-        .env("REVOADA_SOAK_SEED", &plan.seed);
+        .env("REVOADA_SOAK_MINUTES", plan.minutes.to_string())
+        .env("REVOADA_SOAK_SEED", plan.seed.to_string());
     if plan.json {
         command.env("REVOADA_SOAK_JSON", "1");
     }
@@ -108,9 +160,12 @@ mod tests {
     #[test]
     fn a_plan_has_minutes_and_nothing_that_is_not_known() {
         let plan = SoakTestPlan::parse(&["--minutes", "20", "--seed", "7", "-o", "json"]).unwrap();
-        assert_eq!(
-            (plan.minutes.as_str(), plan.seed.as_str(), plan.json),
-            ("20", "7", true)
+        assert_eq!((plan.minutes, plan.seed, plan.json), (20.0, 7, true));
+        assert!(!plan.is_of_application);
+        assert!(
+            SoakTestPlan::parse(&["--application", "--minutes", "1"])
+                .unwrap()
+                .is_of_application
         );
         for bad in [
             &["--seed", "7"][..],

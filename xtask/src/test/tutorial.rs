@@ -1,37 +1,25 @@
 //! The tutorial, as a reader types it: on three machines with Debian, systemd and podman, and no network beyond their wire.
 
-mod writer;
-
-use std::fs;
 use std::path::Path;
-use std::process::Command;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail, ensure};
-use test_machines::{Debian, Machine as _, SystemdMachine, Wire, output_of};
+use anyhow::{Result, bail, ensure};
+use test_machines::{Machine as _, SystemdMachine, Wire};
 
 use super::report::{NotRun, TestRunReport};
 use super::step;
 use super::tools::{self, SystemTool};
-use crate::cargo;
+use crate::application::servers::{self, DEBIAN_WITH_PODMAN};
+use crate::application::{WriterPace, guestbook};
 use crate::docs::{self, PageCommand};
-use writer::GuestbookWriter;
 
 pub const STEP: &str = "the tutorial";
 
-const SERVER: Debian = Debian {
-    name: "debian-podman",
-    release: "bookworm",
-    packages: "systemd-sysv,dbus,podman,runc,containernetworking-plugins,iptables,restic,curl",
-};
-const PYTHON: Debian = Debian {
-    name: "debian-python",
-    release: "bookworm",
-    packages: "python3,python3-psycopg2",
-};
-const POSTGRESQL: Debian = Debian {
-    name: "debian-postgresql",
-    release: "bookworm",
-    packages: "postgresql-15",
+const PACE: WriterPace = WriterPace {
+    pause: Duration::from_millis(200),
+    request_limit: Duration::from_secs(2),
+    outage_limit: Duration::from_secs(300),
 };
 
 /// Time limit for one command, in seconds.
@@ -39,24 +27,13 @@ const COMMAND_LIMIT_S: &str = "600";
 /// The folder in which the reader types.
 const APPLICATION: &str = "/srv/guestbook";
 
-/// Prepares a server. A machine inside namespaces cannot raise the limits that podman sets by default.
-const PREPARATION: &str = r#"
-printf '%s\n' '[containers]' 'default_ulimits=["nofile=1024:1024","nproc=4096:4096"]' 'pids_limit=0' \
-  '[engine]' 'runtime="runc"' >/etc/containers/containers.conf
-/srv/revoada install
-podman import --quiet -c 'ENV PATH=/usr/sbin:/usr/bin' /mnt/shared/debian.tar docker.io/library/debian:bookworm-slim
-podman import --quiet -c 'ENV PATH=/usr/local/bin:/usr/lib/postgresql/15/bin:/usr/sbin:/usr/bin' \
-  -c 'ENV PGDATA=/var/lib/postgresql/data' -c 'VOLUME /var/lib/postgresql/data' -c 'EXPOSE 5432' -c 'STOPSIGNAL SIGINT' \
-  -c 'ENTRYPOINT ["docker-entrypoint.sh"]' -c 'CMD ["postgres"]' /mnt/shared/postgres.tar docker.io/library/postgres:15
-"#;
-
 /// Runs the step with `program`, or reports why it cannot run here. The machines' disks are in `target`.
 pub fn check(report: &mut TestRunReport, program: &Path, target: &Path) -> Result<()> {
     if !report.wants(STEP) {
         return Ok(());
     }
     tools::install_missing(&[SystemTool::new("debootstrap", "debootstrap")]);
-    if let Some(reason) = SystemdMachine::reason_not_to_boot(&SERVER) {
+    if let Some(reason) = SystemdMachine::reason_not_to_boot(&DEBIAN_WITH_PODMAN) {
         report.not_run.push(NotRun::new(STEP, reason));
         return Ok(());
     }
@@ -66,30 +43,22 @@ pub fn check(report: &mut TestRunReport, program: &Path, target: &Path) -> Resul
 }
 
 fn on_new_servers(program: &Path, target: &Path) -> Result<String> {
-    let wire = Wire::new()?;
-    let boot = |number| SystemdMachine::boot(&wire, number, &SERVER, target);
+    let wire = Arc::new(Wire::new()?);
+    let boot = |number| servers::boot_in_namespaces(&wire, number, target);
     let mut servers = [boot(0)?, boot(1)?, boot(2)?];
-    pack_images(servers[0].shared())?;
+    servers::share_program(program, servers[0].shared())?;
+    guestbook::share(servers[0].shared())?;
     for server in &servers {
-        server.receive(program)?;
-        server.does(&["sh", "-ec", PREPARATION], "")?;
+        servers::install(server)?;
+        guestbook::import_images(server, "podman")?;
         server.does(&["mkdir", APPLICATION], "")?;
     }
-    let example = cargo::root().join("examples/guestbook");
-    output_of(Command::new("cp").arg("-r").arg(example).arg(servers[0].shared()))?;
     servers[0].does(&["cp", "-rT", "/mnt/shared/guestbook", APPLICATION], "")?;
-    three_servers(&mut servers, &boot(3)?)
-}
-
-fn pack_images(folder: &Path) -> Result<()> {
-    let script = folder.join("images.sh");
-    fs::write(&script, include_str!("images.sh")).context("cannot write a script")?;
-    let sources = [PYTHON.folder()?, POSTGRESQL.folder()?];
-    output_of(Command::new("sh").arg(script).args(sources).arg(folder)).map(drop)
+    three_servers(&wire, &mut servers)
 }
 
 /// Types the blocks of the page in their order, and does between them what its text asks the reader to do.
-fn three_servers(servers: &mut [SystemdMachine<'_>; 3], laptop: &SystemdMachine<'_>) -> Result<String> {
+fn three_servers(wire: &Arc<Wire>, servers: &mut [SystemdMachine<'_>; 3]) -> Result<String> {
     let [
         init,
         invite,
@@ -125,20 +94,21 @@ fn three_servers(servers: &mut [SystemdMachine<'_>; 3], laptop: &SystemdMachine<
     }
     typed(&servers[0], &mirror, "")?;
 
-    let writer = GuestbookWriter::start(laptop, &servers[0].does(&["revoada", "ingress", "ca"], "")?)?;
+    let writer = guestbook::start_writer(wire, &servers[0], PACE)?;
     let (mut spared, mut outages) = (vec![0, 1, 2], Vec::new());
     while let Some(&any) = spared.first() {
-        let database = server_with_database(&servers[any])?;
+        let database = servers::server_with_database(&servers[any])?;
         let cut = if spared.contains(&database) { database } else { any };
         spared.retain(|number| *number != cut);
         let other = (cut + 1) % servers.len();
 
-        let before = writer.wait_for_more()?;
+        writer.wait_for_more()?;
+        let began = Instant::now();
         println!("server {} loses power", cut + 1);
         servers[cut].power_off()?;
         writer.wait_for_more()?;
         typed(&servers[other], &after_cut, "")?;
-        let outage = writer.longest_outage_after(before)?.as_secs_f64();
+        let outage = writer.longest_outage(began).as_secs_f64();
         let ran = if cut == database { "with" } else { "without" };
         outages.push(format!("{outage:.1} s {ran} the database"));
         writer.check_rows()?;
@@ -150,18 +120,6 @@ fn three_servers(servers: &mut [SystemdMachine<'_>; 3], laptop: &SystemdMachine<
         "all {rows} acknowledged rows are back; no write succeeded for {}",
         outages.join(", ")
     ))
-}
-
-/// Returns the number of the server that runs the database.
-fn server_with_database(server: &SystemdMachine<'_>) -> Result<usize> {
-    let listed = server.does(&["revoada", "ps"], "")?;
-    let line = listed
-        .lines()
-        .find(|line| line.contains("db[0]") && line.contains("running"));
-    let has_it = |number: &usize| line.is_some_and(|line| line.contains(&format!("node-{}", number + 1)));
-    (0..3)
-        .find(has_it)
-        .with_context(|| format!("no node runs the database: {listed}"))
 }
 
 /// Types the commands of a block, compares their output with the page, and returns the last one's stdout.

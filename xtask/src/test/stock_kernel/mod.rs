@@ -1,0 +1,73 @@
+//! Applications on the kernels that users have, in virtual machines. Under emulation no time is asserted.
+
+mod distributions;
+mod power_cut;
+
+use std::path::Path;
+
+use anyhow::Result;
+use test_machines::{MachineImage, VirtualMachine};
+
+use super::report::{NotRun, TestRunReport};
+use super::step;
+use super::tools::{self, SystemTool};
+use crate::application::servers::DEBIAN_WITH_PODMAN;
+
+pub const POWER_CUT: &str = "a stock kernel";
+pub const DISTRIBUTIONS: &str = "three distributions";
+
+const TOOLS: [SystemTool; 4] = [
+    SystemTool::new("debootstrap", "debootstrap"),
+    SystemTool::new("qemu-system-x86_64", "qemu-system-x86"),
+    SystemTool::new("qemu-img", "qemu-utils"),
+    SystemTool::new("xz", "xz-utils"),
+];
+
+const DEBIAN_12: MachineImage = MachineImage {
+    name: "debian-12-podman",
+    debian: DEBIAN_WITH_PODMAN,
+    kernel_release: "bookworm",
+    packages: &["crun", "netavark"],
+};
+
+/// Makes the image for [`power_cut`], so that its downloads do not wait for their step. That step reports a failure.
+pub fn prepare(report: &TestRunReport) {
+    if report.wants(POWER_CUT) {
+        reason_not_to_run(&[&DEBIAN_12]);
+    }
+}
+
+/// Cuts the power of a virtual machine under a mirrored volume. The machines' disks are in `target`.
+pub fn power_cut(report: &mut TestRunReport, program: &Path, target: &Path) -> Result<()> {
+    machine_step(report, POWER_CUT, &[&DEBIAN_12], || power_cut::run(program, target))
+}
+
+/// Operates the tutorial's application on three different virtual machines.
+pub fn distributions(report: &mut TestRunReport, program: &Path, target: &Path) -> Result<()> {
+    let images = distributions::SERVERS.map(|server| server.image);
+    machine_step(report, DISTRIBUTIONS, &images, || distributions::run(program, target))
+}
+
+fn machine_step(
+    report: &mut TestRunReport,
+    name: &str,
+    images: &[&MachineImage],
+    run: impl FnOnce() -> Result<String>,
+) -> Result<()> {
+    if !report.wants(name) {
+        return Ok(());
+    }
+    if let Some(reason) = reason_not_to_run(images) {
+        report.not_run.push(NotRun::new(name, reason));
+        return Ok(());
+    }
+    step(report, name, || Ok(run().map_err(|error| format!("{error:#}"))))
+}
+
+fn reason_not_to_run(images: &[&MachineImage]) -> Option<String> {
+    tools::install();
+    tools::install_missing(&TOOLS);
+    images
+        .iter()
+        .find_map(|image| VirtualMachine::reason_not_to_boot(image))
+}

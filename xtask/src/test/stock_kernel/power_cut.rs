@@ -1,0 +1,77 @@
+//! One virtual machine beside two machines in namespaces: it runs a database on a mirrored volume, and loses power.
+
+use std::fs;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use test_machines::{Machine, Processor, VirtualMachine, Wire};
+
+use super::DEBIAN_12;
+use crate::application::servers::{self, shell};
+use crate::application::{WriterPace, shop};
+
+/// The number of the virtual machine.
+const VIRTUAL: usize = 2;
+
+/// With the default timing, an emulated machine is overloaded and declared down.
+const DECLARATION: &str = "apiVersion: revoada.dev/v1
+kind: Cluster
+name: lab
+strategy:
+  consensus: { electionTimeout: 1500ms, heartbeat: 600ms }
+  membership: { gossipCadence: 1s, failsafeTimeout: 4s }
+  reconciliation: 5s
+face: { kind: nomad }
+topology: { kind: quorum-3m }
+backend: { kind: openraft }
+";
+
+const PACE: WriterPace = WriterPace {
+    pause: Duration::from_millis(500),
+    request_limit: Duration::from_secs(10),
+    outage_limit: Duration::from_secs(300),
+};
+
+pub fn run(program: &Path, target: &Path) -> Result<String> {
+    let wire = Arc::new(Wire::new()?);
+    let processor = Processor::choose(&DEBIAN_12, 1)?;
+    let mut stock = VirtualMachine::start(&wire, VIRTUAL, &DEBIAN_12, processor, target)?;
+    let first = servers::boot_in_namespaces(&wire, 0, target)?;
+    let second = servers::boot_in_namespaces(&wire, 1, target)?;
+    servers::share_program(program, first.shared())?;
+    shop::share(first.shared(), 3)?;
+    fs::write(first.shared().join("cluster.yaml"), DECLARATION).context("cannot write a declaration")?;
+    stock.wait_for_login()?;
+    for server in [&first as &dyn Machine, &second, &stock] {
+        servers::install(server)?;
+        shop::import_image(server)?;
+    }
+    servers::form_cluster(&[&first, &second, &stock], "--declaration cluster.yaml")
+        .and_then(|()| cut_the_writer(&wire, &first, &mut stock))
+        .inspect_err(|_| println!("{}", servers::diagnosis(&first)))
+}
+
+fn cut_the_writer(wire: &Arc<Wire>, operator: &dyn Machine, stock: &mut VirtualMachine<'_>) -> Result<String> {
+    print!("{}", shell(stock, "revoada doctor")?);
+    let writer = shop::deploy(wire, operator, PACE)?;
+    servers::wait_for_health(operator)?;
+    let node = servers::node_name(VIRTUAL);
+    if servers::server_with_database(operator)? != VIRTUAL {
+        shell(operator, &format!("revoada volume move shop_db --to {node}"))?;
+    }
+    writer.wait_for_more()?;
+    servers::wait_for_health(operator)?;
+    let is_there = servers::server_with_database(operator)? == VIRTUAL;
+    ensure!(is_there, "the database has left {node} before its power cut");
+    let kernel = shell(stock, "uname -r")?;
+
+    stock.power_off()?;
+    writer.wait_for_more()?;
+    let rows = writer.check_rows()?;
+    Ok(format!(
+        "all {rows} acknowledged rows are back after a power cut of Linux {}",
+        kernel.trim()
+    ))
+}
