@@ -38,6 +38,8 @@ use crate::{process_table, signals};
 const HEARTBEAT_INTERVAL_MS: u64 = 2_000;
 /// Time after a supervisor should have killed its task at which the agent does that itself.
 const OVERDUE_MS: u64 = 1_000;
+/// The shortest pause between two of those kills, each of which reads all of `/proc`.
+const KILL_PAUSE_MS: u64 = 200;
 /// Time after the end of its stop at which a task that survives SIGKILL counts as waiting for a stalled mirrored volume.
 const STALLED_MS: u64 = 15_000;
 /// The first and the longest pause before the agent tries again to reach a supervisor, or to kill what one has left.
@@ -302,6 +304,9 @@ impl TaskRunner {
                     false => TaskRun::kill,
                 };
                 task::blocking(move || (end(&run), run.supervisor.signal(Signal::CONT))).await;
+            }
+            if is_overdue {
+                repeat_at_ms = repeat_at_ms.max(boot_time_ms() + KILL_PAUSE_MS);
             }
             let next_ms = overdue_ms
                 .filter(|time| *time > boot_time_ms())

@@ -48,10 +48,11 @@ pub(crate) fn clean_up(run: &TaskRun) -> bool {
     is_dead
 }
 
+/// Polls a condition. The last check begins after the limit, since a single one may take longer than that.
 fn holds_within(limit: Duration, condition: &mut dyn FnMut() -> bool) -> bool {
-    let start = Instant::now();
+    let (start, mut is_last) = (Instant::now(), false);
     while !condition() {
-        if start.elapsed() >= limit {
+        if std::mem::replace(&mut is_last, start.elapsed() >= limit) {
             return false;
         }
         sleep(POLL_INTERVAL);
@@ -133,4 +134,16 @@ fn finish(folder: &Path) -> io::Result<()> {
     // Without it, the next agent counts the end as a failure, and no worse.
     drop(fs::write(folder.join(RECORD), line(&run)));
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_kill_that_takes_longer_than_its_limit_is_checked_once_more() {
+        let mut answers = [false, true].into_iter();
+        assert!(holds_within(Duration::ZERO, &mut || answers.next().unwrap()));
+        assert!(!holds_within(Duration::ZERO, &mut || false));
+    }
 }

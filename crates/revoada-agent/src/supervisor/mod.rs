@@ -284,8 +284,7 @@ impl TaskSupervisor {
     fn follow(&mut self) -> bool {
         let mut killed_at_ms = None;
         while let Some(leader) = self.leader {
-            let now = boot_time_ms();
-            match self.schedule.check(now) {
+            match self.schedule.check(boot_time_ms()) {
                 StopAction::WaitUntil(time) => self.serve_once(time),
                 StopAction::Signal => {
                     let names = [&self.plan.terms.stop_signal, &self.plan.launch.stop_signal];
@@ -297,6 +296,8 @@ impl TaskSupervisor {
                     if killed_at_ms.is_none() {
                         self.signal("SIGKILL");
                     }
+                    // The kill has read all of `/proc`, which takes seconds on a busy machine.
+                    let now = boot_time_ms();
                     if now >= *killed_at_ms.get_or_insert(now) + ENGINE_EXIT_MS_MAX {
                         let _ = process::kill_process_group(leader, Signal::KILL);
                     }
@@ -412,9 +413,13 @@ impl TaskSupervisor {
         self.connections.retain_mut(|connection| connection.send(&line));
     }
 
+    /// Serves while a condition holds, until a time. It serves once even if that has passed, because only serving reaps.
     fn serve_while(&mut self, until_ms: u64, condition: &dyn Fn(&Self) -> bool) {
-        while boot_time_ms() < until_ms && condition(self) {
+        while condition(self) {
             self.serve_once(until_ms);
+            if boot_time_ms() >= until_ms {
+                return;
+            }
         }
     }
 

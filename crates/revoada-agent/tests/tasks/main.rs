@@ -266,6 +266,24 @@ tests! {
         assert!(!is_alive(&pids[0]) && !is_alive(&pids[2]));
     }
 
+    async fn a_supervisor_ends_its_task_although_each_reading_of_proc_is_slow(bench) {
+        let id = bench.run("service", &[task("t", STUBBORN, json!({"KillTimeout": 100 * MS}))]);
+        let pids = bench.line(id, 0).await;
+        let mut strace = tokio::process::Command::new("strace");
+        strace.args(["-qq", "-o/dev/null", "-etrace=getdents64", "-einject=getdents64:delay_exit=150000", "-p", &pids[1]]);
+        let skip = || not_run("a_supervisor_ends_its_task_although_each_reading_of_proc_is_slow", "needs strace");
+        let Ok(tracer) = strace.kill_on_drop(true).spawn() else { return skip() };
+        let tracer = tracer.id().unwrap().to_string();
+        let status = || std::fs::read_to_string(format!("/proc/{}/status", pids[1])).unwrap();
+        eventually("strace attaches", || !status().contains("TracerPid:\t0") || !is_alive(&tracer)).await;
+        if !is_alive(&tracer) {
+            return skip();
+        }
+        bench.change(id, |old| old.desired = DesiredStatus::Stop);
+        bench.ends(id, Complete).await;
+        eventually("all have exited", || !pids.iter().any(|pid| is_alive(pid))).await;
+    }
+
     async fn an_abandoned_task_is_stopped_and_then_reported_as_lost(bench) {
         let id = bench.run("service", &[task("t", STUBBORN, json!({}))]);
         let pids = bench.line(id, 0).await;
