@@ -60,6 +60,7 @@ use crate::driver::{
     TaskProgress, TaskSetupError, TaskUsage, WantedVolume,
 };
 use crate::settings::{AgentRole, AgentSettings};
+use crate::start_queue::{StartPlace, StartQueue};
 use crate::task::{AllocationContext, TaskContext};
 
 /// The names of the driver.
@@ -74,6 +75,9 @@ const CONTAINERS_FOLDER: &str = "containers";
 /// The first and the longest pause of a task that waits for the engine.
 const ENGINE_RETRY: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(3));
 
+/// The most attempts of one start that may pass a time limit of the engine before that counts as a failure of the task.
+const LATE_ATTEMPTS_MAX: usize = 3;
+
 /// The drivers `docker` and `podman` of a node.
 pub(crate) struct ContainerDrivers {
     pub settings: Arc<AgentSettings>,
@@ -81,6 +85,8 @@ pub(crate) struct ContainerDrivers {
     env: StringMap,
     /// The first engine that answers stays, because it has the containers.
     engine: OnceCell<Arc<EngineClient>>,
+    /// The order in which containers start.
+    pub starts: StartQueue,
     pulls: ImagePulls,
     image_uses: ImageUses,
     /// The containers of an allocation could not be deleted, so a sweep is due.
@@ -117,6 +123,7 @@ impl ContainerDrivers {
             settings,
             env,
             engine: OnceCell::new(),
+            starts: StartQueue::for_this_machine(),
             pulls: ImagePulls::default(),
             image_uses: ImageUses::default(),
             has_strays: AtomicBool::new(false),
@@ -192,7 +199,7 @@ impl ContainerDrivers {
     }
 
     /// Waits until an engine that is installed answers. Returns true if it did not at first.
-    async fn wait_for_engine(&self, progress: TaskProgress<'_>) -> bool {
+    async fn wait_for_engine(&self, place: &StartPlace<'_>, progress: TaskProgress<'_>) -> bool {
         let (mut pauses, mut has_waited) = (ENGINE_RETRY, false);
         loop {
             let problem = match self.find_engine().await {
@@ -200,6 +207,7 @@ impl ContainerDrivers {
                 Err(reason) => reason,
             };
             let Some(problem) = problem else { return has_waited };
+            place.give_back();
             progress(format!("Waiting for the container engine: {problem}"));
             has_waited = true;
             pauses.wait().await;
@@ -236,6 +244,7 @@ impl ContainerDrivers {
         &self,
         engine: &Arc<EngineClient>,
         task: &TaskContext,
+        place: &StartPlace<'_>,
         progress: TaskProgress<'_>,
     ) -> Result<PresentImage, TaskSetupError> {
         let earlier = match task.of.has_group_names() {
@@ -244,8 +253,9 @@ impl ContainerDrivers {
         };
         let image = match earlier {
             Some(image) => image,
-            None => Box::pin(self.pulls.ensure(engine, task, progress)).await?,
+            None => Box::pin(self.pulls.ensure(engine, task, &|| place.give_back(), progress)).await?,
         };
+        place.take_turn().await;
         self.image_uses.note(task, &image).await?;
         Ok(image)
     }
@@ -253,7 +263,7 @@ impl ContainerDrivers {
     /// Pulls the image of a task that may start here later.
     pub async fn pull_in_advance(&self, task: &TaskContext) -> Result<PulledImage, TaskSetupError> {
         let engine = self.engine().await?;
-        let image = Box::pin(self.pulls.ensure(&engine, task, &drop)).await?;
+        let image = Box::pin(self.pulls.ensure(&engine, task, &|| (), &drop)).await?;
         self.note_image_use(&image.id);
         Ok(PulledImage {
             kept_folders: mounts::kept_folders(task, &image.data_folders).map_err(invalid)?,
@@ -270,6 +280,7 @@ impl ContainerDrivers {
         &self,
         task: &TaskContext,
         resources: &AllocationResources,
+        place: &StartPlace<'_>,
         progress: TaskProgress<'_>,
     ) -> Result<TaskLaunch, TaskSetupError> {
         let engine = self.engine().await?;
@@ -286,7 +297,8 @@ impl ContainerDrivers {
         }
         let (own_engine, own_task) = (Arc::clone(&engine), task.clone());
         blocking(move || begin_files(&own_engine, &own_task).map_err(unwritable)).await?;
-        let image = self.image_of(&engine, task, progress).await?;
+        place.take_turn().await;
+        let image = self.image_of(&engine, task, place, progress).await?;
         let kept = mounts::kept_folders(task, &image.data_folders).map_err(invalid)?;
         if !kept.is_empty() {
             progress(format!(
@@ -302,15 +314,18 @@ impl ContainerDrivers {
             let named = mounts::named_volumes(task).map_err(invalid)?.into_iter();
             let of_image = kept.into_iter().map(WantedVolume::OfImage);
             for volume in named.map(WantedVolume::Named).chain(of_image).collect::<Vec<_>>() {
+                // A volume may have to wait for the leader, or for another node.
+                place.give_back();
                 let engine_name = provider.provide(task, &volume, progress).await?;
                 mirrored.extend(
                     provider
                         .mirrored(&engine_name)
-                        .map(|place| (engine_name.clone(), place)),
+                        .map(|mirror| (engine_name.clone(), mirror)),
                 );
                 volumes.insert(volume, engine_name);
             }
         }
+        place.take_turn().await;
         Box::pin(volume_folders::prepare(
             &engine, task, &volumes, &mirrored, &mut flags, progress,
         ))
@@ -340,7 +355,7 @@ impl ContainerDrivers {
             run: attachment::start(&engine, task, &id)?,
             stop_signal: image.stop_signal,
             container: Some(ContainerControl {
-                copies: mirrored.into_values().map(|place| place.copy).collect(),
+                copies: mirrored.into_values().map(|mirror| mirror.copy).collect(),
                 ..attachment::control(&engine, task, id)
             }),
         })
@@ -389,23 +404,35 @@ impl TaskDriver for ContainerDrivers {
         &self,
         task: &TaskContext,
         resources: &AllocationResources,
+        place: &StartPlace<'_>,
         progress: TaskProgress<'_>,
     ) -> Result<TaskLaunch, TaskSetupError> {
+        let mut late_attempts = 0;
         loop {
             if !self.engine.initialized() {
-                self.wait_for_engine(progress).await;
+                self.wait_for_engine(place, progress).await;
             }
-            let mut created = Box::pin(self.create_container(task, resources, progress)).await;
+            let mut created = Box::pin(self.create_container(task, resources, place, progress)).await;
             // A node that shares the engine may have deleted the image as unused just now.
             if created
                 .as_ref()
                 .is_err_and(|error| images::reports_absence(&error.message))
             {
-                created = Box::pin(self.create_container(task, resources, progress)).await;
+                created = Box::pin(self.create_container(task, resources, place, progress)).await;
             }
-            if !(created.as_ref().is_err_and(|error| error.is_recoverable) && self.wait_for_engine(progress).await) {
-                return created;
+            let error = match created {
+                Err(error) if error.is_recoverable => error,
+                created => return created,
+            };
+            if self.wait_for_engine(place, progress).await {
+                continue;
             }
+            if !engine::reports_timeout(&error.message) || late_attempts == LATE_ATTEMPTS_MAX {
+                return Err(error);
+            }
+            late_attempts += 1;
+            progress(format!("Trying again: {error}"));
+            place.give_back();
         }
     }
 

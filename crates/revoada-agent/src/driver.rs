@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use crate::confinement::TaskConfinement;
+use crate::start_queue::StartPlace;
 use crate::task::{AllocationContext, TaskContext};
 
 /// A program with its arguments, as data.
@@ -179,11 +180,13 @@ pub(crate) trait TaskDriver: Send + Sync {
     /// Returns true if its tasks see their folders as `/alloc`, `/local` and `/secrets`.
     fn has_own_root(&self) -> bool;
 
-    /// Prepares one start of a task. Dropping the future ends the programs that it runs.
+    /// Prepares one start of a task. Dropping the future ends the programs that it runs. A driver whose starts are
+    /// expensive takes a turn at `place`, and returns with it.
     async fn prepare(
         &self,
         task: &TaskContext,
         resources: &AllocationResources,
+        place: &StartPlace<'_>,
         progress: TaskProgress<'_>,
     ) -> Result<TaskLaunch, TaskSetupError>;
 

@@ -12,6 +12,7 @@ use crate::driver::{
     AllocationResources, CommandLine, RunningTask, TaskDriver, TaskLaunch, TaskProgress, TaskSetupError, TaskUsage,
 };
 use crate::settings::AgentSettings;
+use crate::start_queue::StartPlace;
 use crate::task::{AllocationContext, TaskContext};
 
 /// The longest wait for a condition.
@@ -127,6 +128,7 @@ impl TaskDriver for UnconfinedDriver {
         &self,
         _: &TaskContext,
         _: &AllocationResources,
+        _: &StartPlace<'_>,
         _: TaskProgress<'_>,
     ) -> Result<TaskLaunch, TaskSetupError> {
         Ok(TaskLaunch::default())

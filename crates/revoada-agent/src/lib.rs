@@ -42,6 +42,7 @@ mod routes;
 mod settings;
 mod signals;
 mod standby;
+mod start_queue;
 mod subprocess;
 mod supervisor;
 mod switch_feed;

@@ -20,6 +20,7 @@ use crate::driver::{CommandLine, ContainerControl, GroupNetwork, TaskProgress};
 use crate::hooks::HookList;
 use crate::hooks::network::NetworkHook;
 use crate::hooks::volumes::ExistingVolumes;
+use crate::start_queue::WAITING_FOR_TURN;
 use crate::task::{AllocationContext, TaskContext};
 use crate::templates::{self, RenderedTemplates};
 use crate::{artifacts, environment, fingerprint, folders};
@@ -201,7 +202,12 @@ impl<'a> OneOffTask<'a> {
         let prepared = hooks.prepare(&task.of, progress).await;
         let mut resources = prepared.map_err(|error| ErrorChain(&error).to_string())?;
         resources.volumes = Some(Arc::new(ExistingVolumes(Arc::clone(&self.agent.volumes))));
-        let launch = containers.driver().prepare(&task, &resources, progress).await;
+        let place = containers.starts.place(|waits| {
+            if waits {
+                progress(WAITING_FOR_TURN.to_owned());
+            }
+        });
+        let launch = containers.driver().prepare(&task, &resources, &place, progress).await;
         let control = launch.map_err(|error| error.message)?.container;
         let control = control.ok_or("the driver has created no container")?;
         Ok(OneOffContainer {

@@ -20,6 +20,7 @@ use crate::driver::{
     AllocationResources, CommandLine, RunningTask, TaskDriver, TaskLaunch, TaskProgress, TaskSetupError, TaskUsage,
 };
 use crate::process_table::{self, ProcessRow};
+use crate::start_queue::StartPlace;
 use crate::task::TaskContext;
 use crate::{folders, signals};
 
@@ -256,6 +257,7 @@ impl TaskDriver for ProcessDriver {
         &self,
         task: &TaskContext,
         _: &AllocationResources,
+        _: &StartPlace<'_>,
         _: TaskProgress<'_>,
     ) -> Result<TaskLaunch, TaskSetupError> {
         let (driver, task) = (*self, task.clone());

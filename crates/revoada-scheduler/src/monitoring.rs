@@ -16,6 +16,9 @@ pub const CHECK_PASSED_EVENT: &str = "Check Passed";
 /// The detail of both events that has the check's id.
 pub const CHECK_ID_DETAIL: &str = "check_id";
 
+/// The kind of the task event of a container that waits for its turn to start. The wait ends with the next event.
+pub const QUEUED_EVENT: &str = "Queued";
+
 /// The time that one sample of a history covers.
 pub const USAGE_STEP: Duration = Duration::from_secs(15);
 /// The most samples of a history.

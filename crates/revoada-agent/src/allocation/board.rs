@@ -109,6 +109,8 @@ pub(super) struct AllocationProgress {
 pub(super) struct LiveTask {
     /// Its runner has looked for a supervisor.
     pub is_examined: bool,
+    /// It waits for its turn among the node's starts.
+    pub is_queued: bool,
     /// The task, while it runs.
     pub running: Option<RunningTask>,
     /// The variables from its templates.

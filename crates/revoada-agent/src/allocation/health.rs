@@ -127,7 +127,9 @@ pub(super) fn tasks_to_confirm(board: &AllocationBoard) -> Option<Vec<RunningTas
 pub(super) struct HealthWatch {
     /// The rule, and the time since which it applies.
     rule: Option<(HealthRule, Instant)>,
-    /// The number of restarts of all tasks at that time.
+    /// The last check at which a task waited for its turn to start. The rule's time moves on by such a wait.
+    queued_at: Option<Instant>,
+    /// The number of restarts of all tasks when the rule began to apply.
     earlier_restarts: u64,
     /// The number of restarts of all tasks, and the time since which the allocation works with that number.
     working: Option<(u64, Instant)>,
@@ -154,6 +156,7 @@ impl HealthWatch {
                 ..Self::default()
             };
         }
+        self.leave_out_queue(board.live.values().any(|live| live.is_queued), now);
         let works = tasks_work(board) && (board.checks_pass() || !rule.needs_checks);
         let missing = missing_port(board).filter(|_| works);
         let has_noted = self.await_port(board, missing, now);
@@ -177,6 +180,14 @@ impl HealthWatch {
         });
         *self = Self::default();
         true
+    }
+
+    /// Postpones the deadline by the time for which a task has waited for its turn since the last check.
+    fn leave_out_queue(&mut self, is_queued: bool, now: Instant) {
+        let last = std::mem::replace(&mut self.queued_at, is_queued.then_some(now));
+        if let (Some(last), Some((_, since))) = (last, &mut self.rule) {
+            *since += now - last;
+        }
     }
 
     /// Keeps the deadline for a port that is missing. Returns true if it has told the user what the allocation waits for.
@@ -256,8 +267,47 @@ impl HealthWatch {
             self.healthy_at(),
             self.check_fails_at(),
             self.port_deadline.map(|(deadline, _)| deadline),
-            Some(since + rule.healthy_deadline),
+            self.queued_at.is_none().then(|| since + rule.healthy_deadline),
         ];
         times.into_iter().flatten().min()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use serde_json::json;
+
+    use super::super::board::AllocationProgress;
+    use super::*;
+    use crate::fixtures::SampleTask;
+
+    #[test]
+    fn the_wait_for_a_turn_does_not_count_against_the_deadline() {
+        let sample = SampleTask::changed(json!({}), |job, allocation| {
+            job["TaskGroups"][0]["Update"] = json!({"MaxParallel": 1, "HealthyDeadline": 60_000_000_000_u64});
+            allocation.deployment = Some(WorkId(2));
+        });
+        let progress = AllocationProgress {
+            is_admitted: true,
+            ..AllocationProgress::default()
+        };
+        let mut board = AllocationBoard::new(Arc::clone(&sample.task.of), progress, false);
+        let (mut watch, start) = (HealthWatch::default(), Instant::now());
+        let verdicts = [
+            (0, false),
+            (10, true),
+            (500, true),
+            (900, false),
+            (949, false),
+            (950, false),
+        ];
+        let verdicts = verdicts.map(|(second, is_queued)| {
+            board.live_mut("t").is_queued = is_queued;
+            watch.check(&mut board, start + Duration::from_secs(second));
+            board.progress.health.as_ref().map(|health| health.healthy)
+        });
+        assert_eq!(verdicts, [None, None, None, None, None, Some(false)]);
     }
 }

@@ -24,6 +24,7 @@ use super::preparation::{DescribedTask, PreparedTask};
 use super::sleep_until_ms;
 use super::task_runner::{StartFailure, TaskRunner};
 use crate::clock::{boot_time_ms, unix_time_ns};
+use crate::containers::engine::CHANGE_TIME;
 use crate::driver::{RunningTask, TaskLaunch};
 use crate::folders::write_failure;
 use crate::supervisor::link::HelperLink;
@@ -116,12 +117,13 @@ impl TaskRunner {
     }
 
     /// Has a new supervisor run the task, and returns when that has ended.
-    pub async fn launch(&self, prepared: PreparedTask) -> Result<TaskRun, StartFailure> {
+    pub async fn launch(&self, prepared: PreparedTask<'_>) -> Result<TaskRun, StartFailure> {
         let PreparedTask {
             task,
             driver,
             launch,
             template_env,
+            place,
         } = prepared;
         let failed = |message| StartFailure::recoverable("Driver Failure", message);
         let guard = self.guard(true).await.map_err(failed)?;
@@ -150,7 +152,18 @@ impl TaskRunner {
         });
         link.send(&line(&plan)).await;
         let run = TaskRun::of(&plan);
-        let ended = self.monitor_run(link, guard, Some(run.clone()), &plan.launch).await;
+        let keep_turn = async {
+            let has_started = |board: &AllocationBoard| board.task(&self.name).started_run == run.number;
+            // An engine that hangs over one container does not keep the others from starting.
+            drop(timeout(CHANGE_TIME, self.of.until(&has_started)).await);
+            place.give_back();
+            pending().await
+        };
+        let ended = tokio::select! {
+            ended = self.monitor_run(link, guard, Some(run.clone()), &plan.launch) => ended,
+            ended = keep_turn => ended,
+        };
+        drop(place);
         Ok(match ended {
             Some(ended) => ended,
             None => self.remains(Some(run.clone())).await.unwrap_or(run),

@@ -5,9 +5,10 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use revoada_net::random::insecure_random_u64;
 use revoada_net::task;
-use revoada_scheduler::{NodeAssignment, StringMap, TaskTemplate};
+use revoada_scheduler::{NodeAssignment, QUEUED_EVENT, StringMap, TaskTemplate};
 use tokio::time::{sleep, timeout};
 
 use super::admission;
@@ -17,6 +18,7 @@ use super::task_runner::{StartFailure, TaskRunner};
 use crate::clock::{boot_time_ms, unix_time_ns};
 use crate::driver::{RunningTask, TaskDriver, TaskLaunch, TaskSetupError};
 use crate::folders::write_failure;
+use crate::start_queue::{StartPlace, WAITING_FOR_TURN};
 use crate::task::TaskContext;
 use crate::templates::{self, RenderedTemplates};
 use crate::{artifacts, checks, folders, signals};
@@ -27,7 +29,7 @@ const SCRIPT_TIME_DEFAULT: Duration = Duration::from_secs(5);
 const POSTSTOP_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// A task that only lacks its supervisor.
-pub(super) struct PreparedTask {
+pub(super) struct PreparedTask<'a> {
     /// The task.
     pub task: Arc<TaskContext>,
     /// Its driver.
@@ -36,6 +38,8 @@ pub(super) struct PreparedTask {
     pub launch: TaskLaunch,
     /// The variables from its templates.
     pub template_env: StringMap,
+    /// Its place among the node's starts.
+    pub place: StartPlace<'a>,
 }
 
 impl StartFailure {
@@ -92,10 +96,10 @@ impl TaskRunner {
         })
     }
 
-    /// Waits for the task's turn, and prepares one start. Dropping the future ends that.
-    pub async fn prepare(&self) -> Result<PreparedTask, StartFailure> {
+    /// Waits until the task may start, and prepares one start. Dropping the future ends that.
+    pub async fn prepare(&self) -> Result<PreparedTask<'_>, StartFailure> {
         self.wait_for_delay().await;
-        self.wait_for_turn().await;
+        self.wait_until_allowed().await;
         let task = self.describe(&StringMap::new())?.task;
         self.set_up(&task).await?;
         self.check_ports().await?;
@@ -103,17 +107,32 @@ impl TaskRunner {
         let DescribedTask { task, driver } = self.describe(&template_env)?;
         let progress = |message: String| self.note("Driver", &message);
         let resources = self.of.board.borrow().resources.clone().unwrap_or_default();
+        let place = self.of.agent.containers.starts.place(|waits| self.note_queued(waits));
         let launch = driver
-            .prepare(&task, &resources, &progress)
+            .prepare(&task, &resources, &place, &progress)
             .await
             .map_err(StartFailure::of("Driver Failure"))?;
-        self.wait_for_turn().await;
+        if self.wait_until_allowed().now_or_never().is_none() {
+            place.give_back();
+            self.wait_until_allowed().await;
+        }
         Ok(PreparedTask {
             task,
             driver,
             launch,
             template_env,
+            place,
         })
+    }
+
+    /// Records the beginning or the end of a wait for a turn, which counts against no deadline.
+    fn note_queued(&self, waits: bool) {
+        self.of.change(&mut |board| {
+            board.live_mut(&self.name).is_queued = waits;
+            if waits {
+                board.note(&self.name, event(QUEUED_EVENT, WAITING_FOR_TURN));
+            }
+        });
     }
 
     async fn wait_for_delay(&self) {
@@ -130,18 +149,18 @@ impl TaskRunner {
     }
 
     /// Waits until the lifecycle lets the task start, and an exclusive one has a lease with time left.
-    async fn wait_for_turn(&self) {
-        let has_turn = |board: &AllocationBoard| board.may_start(self.spec(board));
+    async fn wait_until_allowed(&self) {
+        let may_start = |board: &AllocationBoard| board.may_start(self.spec(board));
         let has_lease =
             |board: &AllocationBoard| !board.context.allocation.exclusive || board.lease.allows_start(boot_time_ms());
-        self.of.until(&has_turn).await;
+        self.of.until(&may_start).await;
         if !self.of.read(&has_lease) {
             self.note(
                 "Waiting",
                 "Waiting for the leader's lease, because the group is exclusive",
             );
         }
-        self.of.until(&|board| has_turn(board) && has_lease(board)).await;
+        self.of.until(&|board| may_start(board) && has_lease(board)).await;
     }
 
     /// Creates what is missing of the task's folder, with its payload and its artifacts.

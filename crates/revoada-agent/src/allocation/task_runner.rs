@@ -157,6 +157,7 @@ impl TaskRunner {
         if let Some(reason) = board.stop_reason(self.spec(board)) {
             self.explain(board, &reason);
         }
+        board.live_mut(&self.name).is_queued = false;
         board.record(&self.name, event("Killed", "Task successfully killed"));
         board.mark_dead(&self.name);
     }

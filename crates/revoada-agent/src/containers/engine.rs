@@ -42,6 +42,14 @@ const INHERITED: &str = "AWS_ BUILDAH_ CLOUDSDK_ CONTAINER_CONNECTION CONTAINER_
     REGISTRY_AUTH_FILE SSH_AUTH_SOCK SSL_ STORAGE_DRIVER STORAGE_OPTS TMPDIR USER XDG_ \
     ALL_PROXY HTTP_PROXY HTTPS_PROXY NO_PROXY all_proxy http_proxy https_proxy no_proxy";
 
+/// The words in the error of a call that has passed its time limit.
+const TOO_LATE: &str = "did not answer within";
+
+/// Returns true if a message says that a call has passed its time limit.
+pub(super) fn reports_timeout(message: &str) -> bool {
+    message.contains(TOO_LATE)
+}
+
 /// Returns true if a list such as [`INHERITED`] has this variable.
 pub(super) fn is_listed(list: &str, name: &str) -> bool {
     list.split(' ')
@@ -295,7 +303,7 @@ impl EngineClient {
                     .map_or("", String::as_str);
                 Err(EngineCallError {
                     message: format!(
-                        "`{} {verb}` did not answer within {}; check the container engine on this node",
+                        "`{} {verb}` {TOO_LATE} {}; check the container engine on this node",
                         self.program.display(),
                         humantime::format_duration(limit)
                     ),

@@ -86,11 +86,12 @@ struct TaskPull<'a> {
 }
 
 impl ImagePulls {
-    /// Returns a task's image, after a pull if that is needed.
+    /// Returns a task's image, after a pull if that is needed. It calls `before_pull` before it waits for a registry.
     pub async fn ensure(
         &self,
         engine: &Arc<EngineClient>,
         task: &TaskContext,
+        before_pull: &(dyn Fn() + Sync),
         progress: TaskProgress<'_>,
     ) -> Result<PresentImage, TaskSetupError> {
         let (asked, options) = (Instant::now(), ContainerOptions(&task.spec.config));
@@ -136,6 +137,7 @@ impl ImagePulls {
         if let Some(file) = archive {
             return Box::pin(pull.load(&file, limit)).await;
         }
+        before_pull();
         if present.is_none() {
             progress("Downloading image".to_owned());
         }

@@ -5,6 +5,7 @@ mod leftovers;
 mod pulls;
 mod real;
 mod records;
+mod turns;
 
 use std::net::Ipv4Addr;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
@@ -200,7 +201,10 @@ impl TestMachine {
     }
 
     async fn prepare(&self, task: &TaskContext) -> Result<TaskLaunch, TaskSetupError> {
-        self.drivers.prepare(task, &self.resources(task).await, &drop).await
+        let place = self.drivers.starts.place(drop);
+        self.drivers
+            .prepare(task, &self.resources(task).await, &place, &drop)
+            .await
     }
 
     /// Prepares the hooks of a task's allocation, once.
@@ -328,7 +332,12 @@ async fn a_limit_that_the_engine_cannot_enforce_has_an_event() {
     let note = |message| events.lock().push(message);
     machine
         .drivers
-        .prepare(&machine.task(task, 0), &AllocationResources::default(), &note)
+        .prepare(
+            &machine.task(task, 0),
+            &AllocationResources::default(),
+            &machine.drivers.starts.place(drop),
+            &note,
+        )
         .await
         .unwrap();
     let events = events.into_inner().join("\n");

@@ -10,7 +10,8 @@ use super::job_pass::JobPass;
 use crate::rollout_rules::{EXCEPT, ROLLING_BACK};
 use crate::{
     Allocation, AllocationHealth, ClientStatus, DeploymentStatus, DesiredStatus, GroupDeployment, JobDeployment,
-    JobRecord, JobType, JobVersion, NamespacedName, TaskGroup, WorkId, WorkOutcome, WorkRefused, WorkState,
+    JobRecord, JobType, JobVersion, NamespacedName, QUEUED_EVENT, TaskGroup, TaskState, WorkId, WorkOutcome,
+    WorkRefused, WorkState,
 };
 
 const UNHEALTHY: &str = "Failed due to unhealthy allocations";
@@ -61,7 +62,31 @@ fn is_healthy(allocation: &Allocation) -> bool {
         && allocation.verdict() == Some(true)
 }
 
+/// Returns true if a task of an allocation waits for the turn of its first start. A crash loop must not postpone a deadline.
+fn is_queued(allocation: &Allocation) -> bool {
+    let waits =
+        |task: &TaskState| task.restarts == 0 && task.events.last().is_some_and(|last| last.kind == QUEUED_EVENT);
+    allocation.is_live() && allocation.state.tasks.values().any(waits)
+}
+
 impl WorkState {
+    /// Restarts the progress deadline if a report says that an allocation has got its turn to start.
+    pub(super) fn note_turn(&mut self, before: &Allocation, after: &Allocation) {
+        if !is_queued(before) || is_queued(after) {
+            return;
+        }
+        let (now_ns, active) = (
+            self.now_ns(),
+            self.active_deployment(&after.job).map(|active| active.id),
+        );
+        let own = active.filter(|id| after.deployment == Some(*id));
+        if let Some(deployment) = own.and_then(|id| self.edit::<JobDeployment>(&id))
+            && let Some(group) = deployment.groups.get_mut(&after.group)
+        {
+            group.restart_deadline(now_ns);
+        }
+    }
+
     fn write_deployment(&mut self, mut deployment: JobDeployment) {
         if deployment.status == DeploymentStatus::Running {
             deployment.describe_running();
@@ -385,6 +410,7 @@ impl JobPass<'_> {
         count_allocations(&mut deployment, allocations, self.state.now_ns());
         if deployment.status == DeploymentStatus::Running && !self.is_cut_short {
             self.restart_unobserved_deadlines(&mut deployment);
+            self.restart_deadlines_of_queued(&mut deployment, allocations);
             if let Some((reason, reverts)) = self.failure_of(&deployment, allocations) {
                 self.state.fail_deployment(deployment, reason, reverts);
                 return;
@@ -411,6 +437,21 @@ impl JobPass<'_> {
         for group in deployment.groups.values_mut() {
             if (1..self.state.memory.taken_over_ns).contains(&group.require_progress_by_ns) && !self.is_done(group) {
                 group.restart_deadline(self.state.now_ns());
+            }
+        }
+    }
+
+    /// Restarts the deadlines that have passed while an allocation waits for its node to start others.
+    fn restart_deadlines_of_queued(&self, deployment: &mut JobDeployment, allocations: &[Arc<Allocation>]) {
+        let (id, now_ns) = (deployment.id, self.state.now_ns());
+        for queued in allocations
+            .iter()
+            .filter(|one| one.deployment == Some(id) && is_queued(one))
+        {
+            if let Some(group) = deployment.groups.get_mut(&queued.group)
+                && (1..=now_ns).contains(&group.require_progress_by_ns)
+            {
+                group.restart_deadline(now_ns);
             }
         }
     }

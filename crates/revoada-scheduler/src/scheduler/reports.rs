@@ -52,6 +52,7 @@ impl WorkState {
                 allocation.fenced = allocation.exclusive;
             }
         });
+        self.note_turn(before, &after);
         if has_started(&after) && !has_started(before) {
             self.update_claim(&after);
         }

@@ -66,7 +66,13 @@ async fn pulls_of_three_tasks(machine: &TestMachine, first: &Value, later: &Valu
     let note = |_| _ = waiting.fetch_add(1, Ordering::Relaxed);
     let start = async |config: &Value| {
         let task = machine.task(json!({"Config": config}), 0);
-        machine.drivers.pulls.ensure(&engine, &task, &note).await.unwrap().id
+        machine
+            .drivers
+            .pulls
+            .ensure(&engine, &task, &|| (), &note)
+            .await
+            .unwrap()
+            .id
     };
     let start_later = async || {
         until(&|| !machine.calls("pull").is_empty()).await;
@@ -115,9 +121,12 @@ async fn an_image_that_is_present_for_another_architecture_is_pulled_again() {
     let events = Mutex::new(Vec::new());
     let prepared = machine
         .drivers
-        .prepare(&task, &AllocationResources::default(), &|event| {
-            events.lock().push(event)
-        })
+        .prepare(
+            &task,
+            &AllocationResources::default(),
+            &machine.drivers.starts.place(drop),
+            &|event| events.lock().push(event),
+        )
         .await;
     std::fs::remove_file(machine.home.path().join("held")).unwrap();
     assert!(prepared.is_ok());

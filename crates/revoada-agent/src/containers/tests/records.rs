@@ -32,9 +32,9 @@ fn record(machine: &TestMachine, engine: &str, engine_name: &str, status: Volume
 async fn waiting(machine: &TestMachine, drivers: &ContainerDrivers) -> String {
     let (task, events) = (with_volume(machine), watch::Sender::new(String::new()));
     let (resources, note) = (machine.resources(&task).await, |event| drop(events.send_replace(event)));
-    let mut noted = events.subscribe();
+    let (mut noted, place) = (events.subscribe(), drivers.starts.place(drop));
     tokio::select! {
-        prepared = drivers.prepare(&task, &resources, &note) => panic!("{prepared:?}"),
+        prepared = drivers.prepare(&task, &resources, &place, &note) => panic!("{prepared:?}"),
         event = noted.wait_for(|event| event.starts_with("Waiting")) => event.unwrap().clone(),
     }
 }

@@ -275,6 +275,39 @@ fn a_progress_deadline_that_passed_without_a_leader_restarts() {
 }
 
 #[test]
+fn the_progress_deadline_waits_for_the_turn_of_a_first_start() {
+    let report = |bench: &mut SchedulerBench, kind: &str, restarts: u32| {
+        let (allocation, mut task) = (bench.live().remove(0), crate::TaskState::default());
+        task.events.push(crate::TaskEvent {
+            kind: kind.to_owned(),
+            ..crate::TaskEvent::default()
+        });
+        task.restarts = restarts;
+        let tasks = allocation.reserved.keys().map(|name| (name.clone(), task.clone()));
+        let state = AllocationState {
+            tasks: tasks.collect(),
+            ..AllocationState::default()
+        };
+        bench.report(&allocation, state);
+    };
+    let fails_within = |bench: &mut SchedulerBench, seconds: u64| {
+        bench.wait(seconds * SECOND);
+        bench.state.active_deployment(&key("web")).is_none()
+    };
+    let mut bench = SchedulerBench::new(1);
+    bench.send(run("web", 1, &json!({})));
+    let mut crashing = bench.clone();
+    report(&mut crashing, crate::QUEUED_EVENT, 1);
+    assert!(fails_within(&mut crashing, 600));
+
+    report(&mut bench, crate::QUEUED_EVENT, 0);
+    assert!(!fails_within(&mut bench, 1_790));
+    report(&mut bench, "Started", 0);
+    assert!(!fails_within(&mut bench, 599));
+    assert!(fails_within(&mut bench, 1));
+}
+
+#[test]
 fn work_that_was_stopped_since_a_snapshot_runs_again_after_the_restore() {
     let report = json!({"status": ClientStatus::Complete, "description": "Done (interrupted)"});
     let interrupted: AllocationState = serde_json::from_value(report).unwrap();
