@@ -184,7 +184,7 @@ impl NodeAgent {
         agent.spawn(Box::pin(async move {
             let restart_users = |users: &BTreeSet<WorkId>| {
                 for runner in users.iter().filter_map(|id| shared.runner(*id)) {
-                    runner.restart_because("A mirrored volume has to be mounted again");
+                    runner.interrupt_for_mount();
                 }
             };
             let keep = async {

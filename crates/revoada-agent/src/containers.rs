@@ -14,6 +14,7 @@ mod environment;
 pub(crate) mod host_gateway;
 pub(crate) mod identity;
 pub(crate) mod images;
+pub(crate) mod interruption;
 mod leftovers;
 mod listeners;
 pub(crate) mod mounts;
@@ -71,6 +72,9 @@ const ENV_FILE: &str = "env";
 const PROCESS_FILE: &str = "process";
 /// The folder with the agent's files about the containers of an allocation, in the allocation's runtime folder.
 const CONTAINERS_FOLDER: &str = "containers";
+
+/// The question whether an engine answers. No container has its label, so the answer is short however many there are.
+const PING: [&str; 3] = ["ps", "--quiet", "--filter=label=dev.revoada.none"];
 
 /// The first and the longest pause of a task that waits for the engine.
 const ENGINE_RETRY: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(3));
@@ -500,8 +504,7 @@ pub(crate) fn option_errors(config: &serde_json::Map<String, serde_json::Value>)
 
 /// Checks that an engine answers.
 async fn ping(engine: &EngineClient) -> Result<String, EngineCallError> {
-    // The label is one that no container has, so the answer is short however many there are.
-    engine.ask(&["ps", "--quiet", "--filter=label=dev.revoada.none"]).await
+    engine.ask(&PING).await
 }
 
 /// Records that the engine is about to have a container of this task. It blocks.

@@ -16,6 +16,8 @@ use serde_json::json;
 use tokio::sync::watch;
 
 use crate::allocation::AgentShared;
+use crate::clock::unix_time_ns;
+use crate::containers::interruption::{EndedContainer, TaskInterruption};
 use crate::driver::{CommandLine, ContainerControl, GroupNetwork, TaskProgress};
 use crate::hooks::HookList;
 use crate::hooks::network::NetworkHook;
@@ -91,6 +93,7 @@ pub(crate) struct OneOffContainer {
     pub control: ContainerControl,
     of: Arc<AllocationContext>,
     network: Option<Arc<dyn GroupNetwork>>,
+    created_ns: u64,
 }
 
 /// A one-off task. Call [`Self::remove`] after [`Self::create`], whatever its result.
@@ -215,7 +218,20 @@ impl<'a> OneOffTask<'a> {
             control,
             of: task.of,
             network: resources.network,
+            created_ns: unix_time_ns(),
         })
+    }
+
+    /// Returns the failure that has ended its container; none if that has ended by itself.
+    pub async fn interruption_of(&self, container: &OneOffContainer, exit_code: i32) -> Option<TaskInterruption> {
+        let ended = EndedContainer {
+            of: &container.of,
+            task: &self.spec.name,
+            control: &container.control,
+            started_ns: container.created_ns,
+            exit_code,
+        };
+        self.agent.containers.interruption_of(&ended).await
     }
 
     /// Keeps the way to the job's groups. It follows their allocations while the node's own assignment has the job.

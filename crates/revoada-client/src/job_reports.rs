@@ -179,6 +179,8 @@ named_states! {
         Crashed = "crashed",
         /// It has done so again.
         CrashLoop = "crash-loop",
+        /// A task has ended because a helper of its node, or the container engine, has failed.
+        Interrupted = "interrupted",
         /// A health check has begun to fail.
         CheckFailed = "check-failed",
         /// It passes again.
@@ -196,7 +198,9 @@ impl JobEventKind {
         match self {
             Self::CheckPassed | Self::Deployed => StateSeverity::Good,
             Self::Unknown => StateSeverity::Neutral,
-            Self::Crashed | Self::CrashLoop | Self::CheckFailed | Self::DeployFailed => StateSeverity::Bad,
+            Self::Crashed | Self::CrashLoop | Self::Interrupted | Self::CheckFailed | Self::DeployFailed => {
+                StateSeverity::Bad
+            }
         }
     }
 }

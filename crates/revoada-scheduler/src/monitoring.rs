@@ -18,6 +18,8 @@ pub const CHECK_ID_DETAIL: &str = "check_id";
 
 /// The kind of the task event of a container that waits for its turn to start. The wait ends with the next event.
 pub const QUEUED_EVENT: &str = "Queued";
+/// The kind of the task event of a task that has ended because a helper of its node, or the container engine, has failed.
+pub const INTERRUPTED_EVENT: &str = "Interrupted";
 
 /// The time that one sample of a history covers.
 pub const USAGE_STEP: Duration = Duration::from_secs(15);

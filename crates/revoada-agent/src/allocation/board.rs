@@ -74,6 +74,9 @@ pub(super) struct StoredTask {
     pub has_artifacts: bool,
     /// It is stopped in order to restart; with true, that counts as a failure.
     pub restart: Option<bool>,
+    /// It is stopped because the mount of a mirrored volume has failed.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_lost_mount: bool,
     /// It is stopped for good.
     pub is_killed: bool,
     /// The positions of the templates whose files have changed, until the task has been restarted or told.

@@ -9,6 +9,7 @@ mod board;
 mod events;
 mod health;
 mod hooks;
+mod interruption;
 mod lifecycle;
 mod monitor;
 mod pre_stop;

@@ -19,6 +19,7 @@ use tokio::time::timeout;
 
 use super::board::{AllocationBoard, AllocationEnding};
 use super::events::{self, duration_text, event};
+use super::interruption::SUPERVISOR_KILLED;
 use super::lifecycle::TaskStopReason;
 use super::preparation::{DescribedTask, PreparedTask};
 use super::sleep_until_ms;
@@ -233,7 +234,7 @@ impl TaskRunner {
             code: 128 + Signal::KILL.as_raw(),
             signal: Signal::KILL.as_raw(),
             is_out_of_memory: false,
-            message: "the task's supervisor was killed".to_owned(),
+            message: SUPERVISOR_KILLED.to_owned(),
         });
         Some(run)
     }

@@ -10,6 +10,7 @@ use super::board::AllocationBoard;
 use super::events::event;
 use super::lifecycle::LifecycleRole;
 use crate::checks::CheckResult;
+use crate::containers::interruption::TaskInterruption;
 use crate::driver::RunningTask;
 use crate::folders;
 use crate::task::AllocationContext;
@@ -103,12 +104,14 @@ impl AllocationRunner {
         result
     }
 
-    /// Restarts the tasks that run, which counts as no failure of theirs.
-    pub fn restart_because(&self, reason: &str) {
+    /// Stops the tasks that run, because the mount of a mirrored volume has failed. Their ends count as interruptions.
+    pub fn interrupt_for_mount(&self) {
+        let reason = TaskInterruption::Mirror.to_string();
         self.change(&mut |board| {
             let names = board.live.keys().filter(|_| !board.is_ending());
             for name in Vec::from_iter(names.cloned()) {
-                board.ask_restart(&name, reason, false);
+                let runs = board.ask_restart(&name, &reason, false);
+                board.task_mut(&name).has_lost_mount |= runs;
             }
         });
     }

@@ -13,11 +13,12 @@ use super::events::{self, duration_text, event};
 use super::lifecycle::TaskStopReason;
 use super::restarts::{AttemptEnd, RestartVerdict, RestartedExits};
 use crate::clock::{boot_time_ms, unix_time_ns};
+use crate::containers::interruption::TaskInterruption;
 use crate::folders;
 use crate::supervisor::protocol::{TaskEndCause, TaskExit, TaskRun};
 
 /// The pause before a task starts again that its supervisor had to stop.
-const INTERRUPTION_PAUSE: Duration = Duration::from_millis(100);
+pub(super) const INTERRUPTION_PAUSE: Duration = Duration::from_millis(100);
 
 /// The reason why an attempt to start a task has failed.
 pub(super) struct StartFailure {
@@ -90,9 +91,13 @@ impl TaskRunner {
                 Some(Ok(prepared)) => Box::pin(self.launch(prepared)).await.map(Some),
                 Some(Err(failure)) => Err(failure),
             };
+            let interruption = match &ended {
+                Ok(Some(run)) => self.interruption_of(run).await,
+                _ => None,
+            };
             self.of.change(&mut |board| match &ended {
                 Ok(None) => self.end_waiting(board),
-                Ok(Some(run)) => self.conclude(board, run),
+                Ok(Some(run)) => self.conclude(board, run, interruption),
                 Err(failure) => self.fail_start(board, failure),
             });
         }
@@ -101,12 +106,14 @@ impl TaskRunner {
     /// Follows a run that an earlier agent has started, and deals with one that has ended since.
     async fn adopt(&self) {
         let found = Box::pin(self.attach()).await;
+        let found = found.filter(|run| self.of.read(&|board| run.number > board.task(&self.name).ended_run));
+        let interruption = match &found {
+            Some(run) => self.interruption_of(run).await,
+            None => None,
+        };
         self.of.change(&mut |board| {
-            match found
-                .as_ref()
-                .filter(|run| run.number > board.task(&self.name).ended_run)
-            {
-                Some(run) => self.conclude(board, run),
+            match &found {
+                Some(run) => self.conclude(board, run, interruption),
                 None if board.task(&self.name).state.phase == TaskPhase::Running => {
                     let exit = Some(TaskExit {
                         cause: TaskEndCause::Halted,
@@ -118,6 +125,7 @@ impl TaskRunner {
                             exit,
                             ..TaskRun::default()
                         },
+                        None,
                     );
                 }
                 None => {}
@@ -153,7 +161,7 @@ impl TaskRunner {
     }
 
     /// Ends a task for good that does not run.
-    fn end_waiting(&self, board: &mut AllocationBoard) {
+    pub fn end_waiting(&self, board: &mut AllocationBoard) {
         if let Some(reason) = board.stop_reason(self.spec(board)) {
             self.explain(board, &reason);
         }
@@ -173,7 +181,7 @@ impl TaskRunner {
     }
 
     /// Deals with the end of a run.
-    fn conclude(&self, board: &mut AllocationBoard, run: &TaskRun) {
+    fn conclude(&self, board: &mut AllocationBoard, run: &TaskRun, interruption: Option<TaskInterruption>) {
         let exit = run.exit.clone().unwrap_or_default();
         if run.leader.is_some() && !matches!(exit.cause, TaskEndCause::Halted | TaskEndCause::StartFailure) {
             self.mark_started(board, run.number);
@@ -187,6 +195,7 @@ impl TaskRunner {
         let task = board.task_mut(&self.name);
         (task.state.phase, task.ended_run) = (TaskPhase::Pending, run.number.max(task.ended_run));
         task.changed_templates.clear();
+        task.has_lost_mount = false;
         let (restart, is_killed) = (task.restart.take(), std::mem::take(&mut task.is_killed));
         match exit.cause {
             TaskEndCause::Abandoned => board.end(AllocationEnding::Abandoned),
@@ -194,8 +203,13 @@ impl TaskRunner {
             _ => board.check_lease(boot_time_ms()),
         }
         let is_stopped = board.progress.ending.is_some() && exit.cause != TaskEndCause::Itself;
+        if is_killed || is_stopped || board.task(&self.name).state.failed {
+            return self.end_waiting(board);
+        }
+        if let Some(interruption) = interruption {
+            return self.recover_from(board, interruption);
+        }
         match (exit.cause, restart) {
-            _ if is_killed || is_stopped || board.task(&self.name).state.failed => self.end_waiting(board),
             (_, Some(true)) => self.apply_policy(board, AttemptEnd::Failure),
             (TaskEndCause::Halted, _) => {
                 let task = board.task_mut(&self.name);
@@ -240,7 +254,7 @@ impl TaskRunner {
         );
     }
 
-    fn apply_policy(&self, board: &mut AllocationBoard, end: AttemptEnd) {
+    pub fn apply_policy(&self, board: &mut AllocationBoard, end: AttemptEnd) {
         let spec = self.spec(board);
         let exits = RestartedExits::of(board.context.version.job.kind, &board.context.group, spec);
         let (policy, must_stop) = (spec.restart_policy.clone(), board.stop_reason(spec).is_some());
@@ -261,7 +275,7 @@ impl TaskRunner {
         }
     }
 
-    fn restart_after(&self, board: &mut AllocationBoard, delay: Duration, reason: &str) {
+    pub fn restart_after(&self, board: &mut AllocationBoard, delay: Duration, reason: &str) {
         let is_usual = matches!(reason, "" | "Restart within policy");
         let prefix = if is_usual {
             String::new()

@@ -1,6 +1,7 @@
 //! The driver against a script that plays the engine, and its parts as data.
 
 mod defaults;
+mod interruptions;
 mod leftovers;
 mod pulls;
 mod real;
@@ -118,20 +119,21 @@ impl TestMachine {
     fn scripted() -> Self {
         let machine = Self::new("revoada".into(), None, None, no_peers());
         let script = ENGINE_SCRIPT.replace("cd ", "PATH=/usr/bin:/bin; cd ");
-        for (name, text) in [
-            ("docker", "#!/bin/sh\necho Cannot connect >&2; exit 1"),
-            ("podman", &script),
-        ] {
-            // A child writes it: a file that this process has open for writing while it forks cannot be executed.
-            let write = r#"mkdir -p bin && printf %s "$2" > "bin/$1" && chmod +x "bin/$1""#;
-            let mut shell = std::process::Command::new("sh");
-            shell
-                .args(["-c", write, "sh", name, text])
-                .current_dir(machine.home.path());
-            assert!(shell.status().unwrap().success());
-        }
+        machine.install("docker", "#!/bin/sh\necho Cannot connect >&2; exit 1");
+        machine.install("podman", &script);
         machine.write("present", "");
         machine
+    }
+
+    /// Puts a script on its search path.
+    fn install(&self, name: &str, text: &str) {
+        // A child writes it: a file that this process has open for writing while it forks cannot be executed.
+        let write = r#"mkdir -p bin && printf %s "$2" > "bin/$1" && chmod +x "bin/$1""#;
+        let mut shell = std::process::Command::new("sh");
+        shell
+            .args(["-c", write, "sh", name, text])
+            .current_dir(self.home.path());
+        assert!(shell.status().unwrap().success());
     }
 
     fn write(&self, name: &str, text: &str) {

@@ -62,6 +62,7 @@ use self::view_follower::ViewFollower;
 use super::{AllocationHook, HookError, HookedAllocation};
 use crate::containers::arguments::{self, EngineFlags};
 use crate::containers::engine::{CHANGE_TIME, EngineClient, QUESTION_TIME};
+use crate::containers::interruption::lost_network_file;
 use crate::containers::options::ContainerOptions;
 use crate::containers::own_program::{self, EMPTY_IMAGE};
 use crate::containers::{self, ContainerDrivers, blocking, identity, images, invalid, podman, recoverable, unwritable};
@@ -210,6 +211,7 @@ impl GroupNetwork for SharedNetwork {
             }
             Err(error) => return Err(silent(error)),
         };
+        drop(tokio::fs::remove_file(lost_network_file(of, &identity::container_name(of, &task.spec.name))).await);
         self.starts.send_replace(());
         Box::pin(self.apply(of, &mut applied)).await?;
         let status = holder::inspect(&self.socket).await.map_err(silent)?;
@@ -293,17 +295,25 @@ impl SharedNetwork {
         })
     }
 
-    /// Deletes a holder that has ended, and the containers that have lost their network with it. Their tasks restart.
+    /// Deletes a holder that has ended, and the containers that have lost their network with it. Each gets a file first, by
+    /// which its end counts as an interruption.
     async fn remove_members(&self, engine: &EngineClient, of: &AllocationContext) -> Result<(), TaskSetupError> {
         let label = identity::member_label(of);
+        let (filter, failed) = (format!("--filter=label={label}"), "delete the group's old network");
+        let listed = engine.ask(&["ps", "--all", "--format={{.Names}}", &filter]).await;
+        let listed = listed.map_err(|error| error.during(failed))?;
+        let members: Vec<&str> = listed.lines().collect();
+        for member in &members {
+            tokio::fs::write(lost_network_file(of, member), "")
+                .await
+                .map_err(unwritable)?;
+        }
         // A machine that shuts down ends the holder at once, while a database may still be writing its files.
-        if let Ok(members) = engine.labelled(&label).await
-            && !members.is_empty()
-        {
-            engine.stop(&members.lines().collect::<Vec<_>>()).await;
+        if !members.is_empty() {
+            engine.stop(&members).await;
         }
         let removed = engine.remove_labelled(&label).await;
-        removed.map_err(|error| error.during("delete the group's old network"))?;
+        removed.map_err(|error| error.during(failed))?;
         drop(tokio::fs::remove_file(&self.socket).await);
         Ok(())
     }

@@ -123,9 +123,17 @@ async fn run_container(
         session.send(json!({"started": true})).await?;
         session.attach(client, Some(&container.control)).await
     };
-    tokio::select! {
+    let exit_code = tokio::select! {
         biased;
         never = Box::pin(one_off.keep_network(&container)) => match never {},
-        outcome = attached => outcome,
+        outcome = attached => outcome?,
+    };
+    let Some(exit_code) = exit_code else { return Ok(None) };
+    let mut asking: BoxFuture<'_, _> = Box::pin(one_off.interruption_of(&container, exit_code));
+    match session.wait_for(&mut asking, stream::empty().boxed()).await? {
+        Some(interruption) => Err(format!(
+            "the command was interrupted, and may not have finished. {interruption}"
+        )),
+        None => Ok(Some(exit_code)),
     }
 }

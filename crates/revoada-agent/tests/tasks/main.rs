@@ -266,6 +266,19 @@ tests! {
         assert!(!is_alive(&pids[0]) && !is_alive(&pids[2]));
     }
 
+    async fn a_killed_supervisor_restarts_a_service_against_its_policy_and_fails_a_batch_task(bench) {
+        let never = json!({"Meta": {revoada_scheduler::META_RESTART: "never"}});
+        let [service, batch] = ["service", "batch"].map(|kind| bench.run(kind, &[task("t", STAYS, never.clone())]));
+        for id in [service, batch] {
+            let pids = bench.line(id, 0).await;
+            bench.until(id, |state| state.status == Running).await;
+            send(&pids[1], Signal::KILL);
+        }
+        let again = bench.until(service, |state| state.status == Running && state.tasks["t"].restarts == 1).await;
+        assert!(kinds(&again, "t").ends_with(&["Terminated", "Interrupted", "Restarting", "Started"]), "{again:#?}");
+        assert!(kinds(&*bench.ends(batch, Failed).await, "t").ends_with(&["Interrupted", "Not Restarting"]));
+    }
+
     async fn a_supervisor_ends_its_task_although_each_reading_of_proc_is_slow(bench) {
         let id = bench.run("service", &[task("t", STUBBORN, json!({"KillTimeout": 100 * MS}))]);
         let pids = bench.line(id, 0).await;

@@ -1,10 +1,12 @@
-//! The events of jobs: crashes, changes of checks, and the ends of deployments.
+//! The events of jobs: crashes, interruptions, changes of checks, and the ends of deployments.
 //!
 //! They are read from the records of allocations and deployments, so they are kept as long as those.
 
 use revoada_client::job_reports::{JobEvent, JobEventKind};
 use revoada_core::timestamp::Timestamp;
-use revoada_scheduler::{Allocation, CHECK_FAILED_EVENT, CHECK_PASSED_EVENT, DeploymentStatus, JobDeployment};
+use revoada_scheduler::{
+    Allocation, CHECK_FAILED_EVENT, CHECK_PASSED_EVENT, DeploymentStatus, INTERRUPTED_EVENT, JobDeployment,
+};
 use serde_json::json;
 
 use super::allocation::instance_name;
@@ -56,6 +58,7 @@ fn of_allocation(allocation: &Allocation) -> Vec<JobEvent> {
             let kind = match event.kind.as_str() {
                 CHECK_FAILED_EVENT => JobEventKind::CheckFailed,
                 CHECK_PASSED_EVENT => JobEventKind::CheckPassed,
+                INTERRUPTED_EVENT => JobEventKind::Interrupted,
                 _ => continue,
             };
             add(kind, event.time_ns, &clause(&event.message));

@@ -32,6 +32,17 @@ fn task(happenings: &[Happening]) -> TaskState {
                 let failure = event("Driver Failure", "Failed to pull nginx", ("", ""));
                 (TaskPhase::Pending, vec![failure, restart("Restart within policy")])
             }
+            "no engine" => {
+                let interrupted = event(
+                    revoada_scheduler::INTERRUPTED_EVENT,
+                    "The engine was restarted",
+                    ("", ""),
+                );
+                (
+                    TaskPhase::Pending,
+                    vec![exit, interrupted, restart("The engine was restarted")],
+                )
+            }
             "user" => (TaskPhase::Pending, vec![exit, restart("")]),
             "give up" => (TaskPhase::Dead, vec![exit, event("Not Restarting", "", ("", ""))]),
             "sick" => (
@@ -202,6 +213,17 @@ async fn a_taken_port_is_named_and_a_published_one_has_the_address_of_its_node()
         (&group["addresses"], &group["images"]),
         (&json!(["127.0.0.1:8443"]), &json!(["nginx"]))
     );
+}
+
+#[tokio::test]
+async fn an_interruption_is_an_event_with_its_reason_and_no_crash() {
+    let api = Fixture::start().await;
+    let id = api.run(web()).await;
+    report(&api, &id, &[(9, "start"), (7, "no engine")], false);
+    let events = api.get("GET /v1/revoada/events").await;
+    let events = events.as_array().unwrap().iter();
+    let events: Vec<Value> = events.map(|event| json!([event["event"], event["detail"]])).collect();
+    assert_eq!(events, [json!(["interrupted", "g[0]: the engine was restarted"])]);
 }
 
 #[tokio::test]

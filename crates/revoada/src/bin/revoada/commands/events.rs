@@ -29,8 +29,8 @@ Examples:
 
 Events of nodes: node-down, node-back, leader-changed, quarantined, restored,
 low-disk, joined, removed, out-of-service, in-service, component-exited. Events
-of jobs: crashed, crash-loop, check-failed, check-passed, deployed,
-deploy-failed. `revoada history` shows role changes.")]
+of jobs: crashed, crash-loop, interrupted, check-failed, check-passed,
+deployed, deploy-failed. `revoada history` shows role changes.")]
 pub struct EventsArguments {
     /// Shows only events newer than this duration, such as 30m or 2h
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
