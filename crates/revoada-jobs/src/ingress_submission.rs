@@ -5,6 +5,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::response::Response;
 use revoada_core::resource::Resource;
+use revoada_net::task;
 use revoada_nomad::{JobsCluster, WorkFailure};
 use revoada_scheduler::{
     AppliedIngress, DEFAULT_NAMESPACE, IngressCommand, NamespacedName, WorkCommand, WorkRefused, WorkState,
@@ -56,7 +57,10 @@ impl IngressSubmission {
         let Self { key, ingress, is_trial } = read?;
         let command = WorkCommand::Ingress(IngressCommand::PutIngress(key, ingress));
         match is_trial {
-            true => WorkState::clone(&*cluster.newest().await?).execute(command, cluster.now_ns())?,
+            true => {
+                let (mut trial, now_ns) = (WorkState::clone(&*cluster.newest().await?), cluster.now_ns());
+                task::blocking(move || trial.execute(command, now_ns)).await?
+            }
             false => cluster.execute(command).await?,
         };
         Ok(Response::default())

@@ -14,6 +14,8 @@ pub const LEADER_WAIT_MAX: Duration = Duration::from_secs(5);
 pub const CLUSTER_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The pause after a commit that failed.
 pub const COMMIT_PAUSE: Duration = Duration::from_millis(200);
+/// Time after which heartbeats no longer wait for the execution of a batch. It leaves them time within [`HEARTBEAT_WAIT_MAX`].
+pub const LONG_BATCH_AFTER: Duration = Duration::from_secs(2);
 /// The most commands in one commit.
 pub const COMMANDS_PER_COMMIT_MAX: usize = 256;
 /// The largest commit: the keyspace's limit, less room for the prefix of each key.

@@ -13,6 +13,7 @@ use revoada_core::access::{AccessRequest, AccessSubject, AccessVerb, GROUP, HOST
 use revoada_core::resource::{KindSelector, Resource, ResourceRef};
 use revoada_core::versions::{Authorship, RecordedVersion};
 use revoada_jobspec::{JobTarget, PodJob, PodSupport, ReferencedDocuments, admit_job, host_options, job_of_resource};
+use revoada_net::task;
 use revoada_scheduler::JobResource;
 use revoada_store::access::AccessControl;
 use revoada_store::versions::ResourceVersions;
@@ -215,13 +216,17 @@ impl RunningBackend {
             ))
         };
         let referenced = self.referenced_by(resource, beside).await?;
-        let PodJob { job, secrets } =
-            job_of_resource(&resource.content, &referenced, self.support()).map_err(refused)?;
-        let target = JobTarget {
-            region: &self.settings.region,
-            namespace: Some(reference.namespace.as_str()).filter(|namespace| !namespace.is_empty()),
-        };
-        let job = admit_job(job, target).map_err(refused)?.job;
+        let (own, settings, support) = (resource.clone(), Arc::clone(&self.settings), self.support());
+        // Off the runtime: a large resource must not delay Raft's heartbeats.
+        let admitted = task::blocking(move || {
+            let PodJob { job, secrets } = job_of_resource(&own.content, &referenced, support)?;
+            let target = JobTarget {
+                region: &settings.region,
+                namespace: Some(own.reference.namespace.as_str()).filter(|namespace| !namespace.is_empty()),
+            };
+            admit_job(job, target).map(|admitted| (admitted.job, secrets))
+        });
+        let (job, secrets) = admitted.await.map_err(refused)?;
         let options = host_options(&job);
         let matters = !options.is_empty() || !secrets.is_empty();
         let has_host_access = matters

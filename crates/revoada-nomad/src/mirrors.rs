@@ -83,7 +83,7 @@ pub(crate) async fn accept_removal(call: &mut NomadCall, node: &str) -> NomadAns
 /// node can tell that, once it has pulled the image.
 pub(crate) async fn check_job(
     call: &NomadCall,
-    state: &WorkState,
+    state: &Arc<WorkState>,
     job: &JobDocument,
 ) -> Result<Vec<String>, NomadRefusal> {
     let voters = call.cluster().members().into_iter().filter(|member| member.is_voter);
@@ -91,8 +91,14 @@ pub(crate) async fn check_job(
         job: job.clone(),
         ..JobVersion::default()
     });
-    let mut warnings = state.mirror_warnings(&version, &voters.map(|member| member.id).collect());
-    let answers = state.image_inspections(&version).into_iter().map(async |inspection| {
+    let (state, own, voters) = (
+        Arc::clone(state),
+        Arc::clone(&version),
+        voters.map(|member| member.id).collect(),
+    );
+    let examine = move || Ok((state.mirror_warnings(&own, &voters), state.image_inspections(&own)));
+    let (mut warnings, inspections) = call.server.offload(Box::new(examine)).await?;
+    let answers = inspections.into_iter().map(async |inspection| {
         let standby = StandbyGroup {
             version: Arc::clone(&version),
             group: inspection.group.clone(),

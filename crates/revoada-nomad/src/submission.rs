@@ -96,16 +96,21 @@ fn require_pool(state: &WorkState, job: &JobDocument) -> Result<(), NomadRefusal
 }
 
 /// Says which routes of a job answer 503, and why. Until the ingress is enabled, its labels may be meant for another proxy.
-fn route_warnings(state: &WorkState, job: &JobDocument) -> Vec<String> {
-    let routes = state.has_ingress().then(|| revoada_scheduler::routes_of_job(job));
-    let warnings = routes
-        .unwrap_or_default()
-        .warnings()
-        .into_iter()
-        .take(ROUTE_WARNINGS_MAX);
-    warnings
-        .map(|text| text.replace(revoada_core::text::is_hidden, " "))
-        .collect()
+async fn route_warnings(call: &NomadCall, state: &WorkState, job: &JobDocument) -> Result<Vec<String>, NomadRefusal> {
+    if !state.has_ingress() {
+        return Ok(Vec::new());
+    }
+    let job = job.clone();
+    let find = move || {
+        let warnings = revoada_scheduler::routes_of_job(&job)
+            .warnings()
+            .into_iter()
+            .take(ROUTE_WARNINGS_MAX);
+        Ok(warnings
+            .map(|text| text.replace(revoada_core::text::is_hidden, " "))
+            .collect())
+    };
+    call.server.offload(Box::new(find)).await
 }
 
 fn warnings_text(warnings: &[String]) -> String {
@@ -146,7 +151,7 @@ pub(crate) async fn register(call: &mut NomadCall, body: Body, path_id: Option<&
     let standing = call.authorize(AuditedChange::of_job(verb.name(), &key), needed).await?;
     let AdmittedJob { job, mut warnings } = submitted.admitted?;
     require_pool(&before, &job)?;
-    warnings.extend(route_warnings(&before, &job));
+    warnings.extend(route_warnings(call, &before, &job).await?);
     let create_namespace = fields.flag("CreateNamespace")? && before.get::<JobNamespace>(&key.namespace).is_none();
     if create_namespace {
         let needed = NomadPermission::on_own_namespace(AccessVerb::Create, &key.namespace);
@@ -202,7 +207,7 @@ pub(crate) async fn plan(call: &mut NomadCall, body: Body, path_id: &str) -> Nom
     call.require_all(&needed).await?;
     let AdmittedJob { job, mut warnings } = submitted.admitted?;
     require_pool(&state, &job)?;
-    warnings.extend(route_warnings(&state, &job));
+    warnings.extend(route_warnings(call, &state, &job).await?);
     let job = call.cluster().with_image_digests(job).await?;
     warnings.extend(mirrors::check_job(call, &state, &job).await?);
     let (with_diff, now_ns, index) = (submitted.fields.flag("Diff")?, call.cluster().now_ns(), state.index());

@@ -62,7 +62,14 @@ pub(crate) async fn check_deletion(call: &mut NomadCall, name: &str) -> NomadAns
     call.require(NomadPermission::on_volume(AccessVerb::Delete, VOLUMES, &key))
         .await?;
     let state = state_with_volumes(call).await?;
-    WorkState::clone(&state).execute(deletion(call, &state, &key)?, call.cluster().now_ns())?;
+    let (mut trial, command, now_ns) = (
+        WorkState::clone(&state),
+        deletion(call, &state, &key)?,
+        call.cluster().now_ns(),
+    );
+    call.server
+        .offload(Box::new(move || Ok(trial.execute(command, now_ns)?)))
+        .await?;
     Ok(with_index(call.json(&json!({})), state.index()))
 }
 

@@ -146,9 +146,9 @@ impl HeartbeatLeader for TermState {
     }
 
     async fn store(&self, command: WorkCommand) -> Result<bool, WorkFailure> {
-        match self.execute(command).await {
-            Err(WorkFailure::NotStored(_)) => Ok(false),
-            result => result.map(|_| true),
+        match self.batches.unless_long(self.execute(command)).await {
+            None | Some(Err(WorkFailure::NotStored(_))) => Ok(false),
+            Some(result) => result.map(|_| true),
         }
     }
 

@@ -11,6 +11,7 @@ mod fenced_nodes;
 mod fixtures;
 mod images;
 mod launches;
+mod long_batch;
 mod network;
 mod probe;
 mod reports;
@@ -44,6 +45,7 @@ use tokio::time::Instant;
 pub(crate) use self::agents::connected_allocation;
 pub use self::backups::{JobsLeader, announce_restored_volumes};
 use self::batch::{ExecutedBatch, ExecutedCommand};
+use self::long_batch::LongBatchSignal;
 pub use self::stale_copy::StaleReads;
 pub(crate) use self::term::LeadingTerm;
 use self::term::TermState;
@@ -52,7 +54,7 @@ use self::upkeep::LeaderUpkeep;
 use crate::image_digests::PushedTags;
 use crate::limits::{
     COMMANDS_PER_COMMIT_MAX, COMMANDS_WAITING_MAX, COMMIT_BYTES_MAX, COMMIT_PAUSE, LEADER_POLL_INTERVAL,
-    LIVENESS_POLL_INTERVAL, SILENCE_MIN,
+    LIVENESS_POLL_INTERVAL, LONG_BATCH_AFTER, SILENCE_MIN,
 };
 use crate::roster::WorkRoster;
 
@@ -236,6 +238,7 @@ impl TermLoop {
             monitor: parking_lot::Mutex::new(NodeMonitor::new(settings.election_timeout, storage.hold())),
             storage,
             commands: sender,
+            batches: LongBatchSignal::new(LONG_BATCH_AFTER),
             states: states.subscribe(),
             keys: parking_lot::Mutex::default(),
             untrusted: UntrustedShares::default(),
@@ -304,14 +307,13 @@ impl TermLoop {
             self.states.borrow().clone(),
             std::mem::take(batch),
         );
-        // Off the runtime: a large plan must not delay Raft's heartbeats.
         let mut network = self.term.network.borrow().clone();
-        let (reassigned, network, executed) = task::blocking(move || {
+        let executing = self.term.batches.execute(move || {
             let executed = ExecutedBatch::of(state, commands, now_ns, COMMIT_BYTES_MAX);
             let network = network.follow(&before, &executed.state).then_some(network);
             (executed.state.reassigned_since(&before), network, executed)
-        })
-        .await;
+        });
+        let (reassigned, network, executed) = executing.await;
         let ExecutedBatch {
             state,
             results,

@@ -9,6 +9,7 @@ use revoada_attest::NodeId;
 use revoada_core::keyspace::KeyspaceView;
 use revoada_core::resource::{self, ResourceRef};
 use revoada_jobspec::pod_identity;
+use revoada_net::task;
 use revoada_nomad::{JobsCluster as _, JobsUnavailable, WorkFailure};
 use revoada_scheduler::{
     JobRecord, NetworkCommand, NetworkFeed, NetworkView, PodService, TaskGroup, WorkCommand, WorkId, WorkRefused,
@@ -71,20 +72,26 @@ impl TermState {
             let changed = tokio::time::timeout(CLUSTER_POLL_INTERVAL, states.changed()).await;
             changed.unwrap_or(Ok(())).map_err(|_| JobsUnavailable)?;
         }
-        let mut trial = WorkState::clone(&self.committed());
-        let (mut commands, mut changes) = (Vec::new(), Vec::new());
-        for service in services {
-            let (name, index) = (service.key.name.clone(), trial.index());
-            let command = WorkCommand::Network(NetworkCommand::PutService(service));
-            let tried = trial.execute(command.clone(), self.settings.now_ns());
-            let outcome = tried.map_err(|why| WorkRefused::Invalid(format!("Service/{name}: {why}")))?;
-            changes.push(outcome.index != index);
-            commands.extend((!is_trial).then_some(command));
-        }
-        let executions = commands.into_iter().map(|command| self.execute(command));
+        let (state, now_ns, tried) = (self.committed(), self.settings.now_ns(), services.clone());
+        let changes = task::blocking(move || try_services(&state, tried, now_ns)).await?;
+        let executions = services.into_iter().filter(|_| !is_trial);
+        let executions =
+            executions.map(|service| self.execute(WorkCommand::Network(NetworkCommand::PutService(service))));
         futures::future::try_join_all(executions).await?;
         Ok(encode(&changes).into_response())
     }
+}
+
+/// Puts Services into a copy of a state. Returns for each whether it changes the record.
+fn try_services(state: &WorkState, services: Vec<PodService>, now_ns: u64) -> Result<Vec<bool>, WorkRefused> {
+    let (mut trial, mut changes) = (state.clone(), Vec::new());
+    for service in services {
+        let (name, index) = (service.key.name.clone(), trial.index());
+        let tried = trial.execute(WorkCommand::Network(NetworkCommand::PutService(service)), now_ns);
+        let outcome = tried.map_err(|why| WorkRefused::Invalid(format!("Service/{name}: {why}")))?;
+        changes.push(outcome.index != index);
+    }
+    Ok(changes)
 }
 
 /// Returns the commands that delete the records of the Services whose resources are gone.

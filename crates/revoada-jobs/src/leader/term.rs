@@ -24,6 +24,7 @@ use revoada_scheduler::{
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
+use super::long_batch::LongBatchSignal;
 use super::probe::probe;
 use super::untrusted::UntrustedShares;
 use super::{LeaderSettings, QueuedCommand};
@@ -67,6 +68,7 @@ pub struct TermState {
     pub restored: Option<Revision>,
     pub storage: WorkStorage,
     pub(super) commands: mpsc::Sender<QueuedCommand>,
+    pub batches: LongBatchSignal,
     pub states: watch::Receiver<Arc<WorkState>>,
     /// The liveness of the nodes. Its times count from `began`.
     pub monitor: Mutex<NodeMonitor>,

@@ -43,6 +43,9 @@ pub(super) fn check_job(job: &JobSpec, whole: &Value, target: JobTarget<'_>, fou
         total <= u64::from(JOB_ALLOCATIONS_MAX),
         format_args!("Job asks for {total} allocations, and the limit is {JOB_ALLOCATIONS_MAX}; lower count"),
     );
+    if let Some(problem) = revoada_scheduler::mirror_count_refusal(job) {
+        return found.refuse(format_args!("{problem}"));
+    }
     let mut names = BTreeMap::new();
     for (at, (group, fields)) in (1..).zip(job.task_groups.iter().zip(items(&whole["TaskGroups"]))) {
         let name = &group.name;

@@ -56,7 +56,7 @@ use std::time::Duration;
 pub use clock::is_far_ahead;
 use evaluations::EvaluationCause;
 pub(crate) use memory::SchedulerMemory;
-pub use mirrors::{ImageInspection, mirror_refusals, uncovered_image_volumes};
+pub use mirrors::{ImageInspection, mirror_count_refusal, mirror_refusals, uncovered_image_volumes};
 pub use relocation::{CANNOT_MOVE, RebalanceStep};
 pub use transfers::is_plain_volume_name;
 pub use updates::needs_new_allocations;

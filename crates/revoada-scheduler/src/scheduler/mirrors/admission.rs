@@ -106,12 +106,47 @@ pub fn mirror_refusals(job: &JobSpec, group: &TaskGroup) -> Vec<String> {
 
 /// Returns the indexes of a group's instances, as far as they can have volumes of their own.
 fn indexes_of(group: &TaskGroup) -> std::ops::Range<u32> {
-    0..group.count.clamp(1, MIRRORS_MAX as u32 + 1)
+    match data_patterns(group)
+        .iter()
+        .any(|entry| entry.contains(ALLOCATION_INDEX))
+    {
+        true => 0..group.count.clamp(1, MIRRORS_MAX as u32 + 1),
+        false => 0..1,
+    }
+}
+
+fn too_many_mirrors() -> String {
+    format!("a cluster may have at most {MIRRORS_MAX} mirrored volumes")
+}
+
+/// Returns the refusal of a job that asks for more mirrored volumes than any cluster may have. Its cost is linear in the size of
+/// the job, so it comes before all other checks of them.
+pub fn mirror_count_refusal(job: &JobSpec) -> Option<String> {
+    let mut names = BTreeSet::new();
+    for group in &job.task_groups {
+        for pattern in group.declared_mirrors().unwrap_or_default().into_keys() {
+            let instances = if pattern.contains(ALLOCATION_INDEX) {
+                group.count
+            } else {
+                1
+            };
+            for index in 0..instances.max(1) {
+                names.insert(pattern.replace(ALLOCATION_INDEX, &index.to_string()));
+                if names.len() > MIRRORS_MAX {
+                    return Some(format!("{}, and this job alone asks for more", too_many_mirrors()));
+                }
+            }
+        }
+    }
+    None
 }
 
 impl WorkState {
     /// Refuses a job that could not fail over, and gives the volumes that exist its options.
     pub(in crate::scheduler) fn admit_mirrors(&mut self, job: &JobSpec) -> Result<(), WorkRefused> {
+        if let Some(refusal) = mirror_count_refusal(job) {
+            return Err(WorkRefused::Invalid(refusal));
+        }
         let mut new = BTreeSet::new();
         for group in &job.task_groups {
             if self.mirrors_of(job, group, 0).is_empty() {
@@ -134,8 +169,7 @@ impl WorkState {
             }
         }
         if !new.is_empty() && new.len() + self.all::<MirroredVolume>().len() > MIRRORS_MAX {
-            let reason = format!("a cluster may have at most {MIRRORS_MAX} mirrored volumes");
-            return Err(WorkRefused::Invalid(reason));
+            return Err(WorkRefused::Invalid(too_many_mirrors()));
         }
         Ok(())
     }
@@ -281,8 +315,9 @@ impl WorkState {
                     "the constraints of {service:?} leave one node that can have a copy, so it cannot fail over"
                 ));
             }
+            let declared = group.declared_mirrors_of(0);
             for (name, options) in &mirrors {
-                if group.declared_mirror(name, 0).is_none() {
+                if !declared.contains_key(name) {
                     warnings.insert(format!(
                         "the volume {name:?} stays mirrored, although {service:?} does not ask for that"
                     ));

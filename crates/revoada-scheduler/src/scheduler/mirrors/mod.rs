@@ -22,7 +22,7 @@ mod writer;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-pub use admission::{ImageInspection, mirror_refusals, uncovered_image_volumes};
+pub use admission::{ImageInspection, mirror_count_refusal, mirror_refusals, uncovered_image_volumes};
 use imbl::OrdMap;
 pub(super) use placement::MirrorPin;
 
@@ -90,9 +90,20 @@ impl MirroredVolume {
 impl TaskGroup {
     /// Returns the options that it gives to the volume with this name, for the instance with this index.
     pub fn declared_mirror(&self, name: &str, index: u32) -> Option<MirrorOptions> {
-        let is_it = |pattern: &str| pattern.replace(ALLOCATION_INDEX, &index.to_string()) == name;
-        let mut declared = self.declared_mirrors().ok()?.into_iter();
-        declared.find(|(pattern, _)| is_it(pattern)).map(|(_, options)| options)
+        self.declared_mirrors_of(index).remove(name)
+    }
+
+    /// Returns the mirrored volumes that it asks for, by their names for the instance with this index. Each call parses the list.
+    fn declared_mirrors_of(&self, index: u32) -> BTreeMap<String, MirrorOptions> {
+        let (declared, index) = (self.declared_mirrors().unwrap_or_default(), index.to_string());
+        // Of two patterns that give the same name, the first one counts.
+        let mut named = BTreeMap::new();
+        for (pattern, options) in declared {
+            named
+                .entry(pattern.replace(ALLOCATION_INDEX, &index))
+                .or_insert(options);
+        }
+        named
     }
 }
 
@@ -129,10 +140,11 @@ impl WorkState {
         if self.all::<MirroredVolume>().len() == 0 && !group.meta.contains_key(crate::META_MIRRORS) {
             return BTreeMap::new();
         }
+        let declared = group.declared_mirrors_of(index);
         let with_options = |entry: String| {
             let name = entry.strip_prefix(NAMED_VOLUME)?;
             let present = || Some(self.mirror_named(&job.namespace, name)?.options);
-            Some((name.to_owned(), group.declared_mirror(name, index).or_else(present)?))
+            Some((name.to_owned(), declared.get(name).copied().or_else(present)?))
         };
         volumes_of(group, index).into_iter().filter_map(with_options).collect()
     }

@@ -59,6 +59,38 @@ fn each_replica_may_have_a_volume_of_its_own() {
 }
 
 #[test]
+fn too_many_volumes_are_refused_before_any_of_them_is_examined() {
+    // No node could have a copy, which the examination of the first volume would report.
+    let mut cluster = MirrorBench::new(0);
+    let with_volumes = |name: &str, count: usize| {
+        let names = Vec::from_iter((0..count).map(|number| format!("{name}{number}")));
+        let entries = Vec::from_iter(names.iter().map(|name| format!("{name} size=32MiB")));
+        service(
+            name,
+            &Vec::from_iter(names.iter().map(String::as_str)),
+            &entries.join("; "),
+        )
+    };
+    let name = "data-${NOMAD_ALLOC_INDEX}";
+    let replicated = merged(
+        service("db", &[name], &format!("{name} size=1GiB")),
+        &json!({"Count": 257}),
+    );
+    for (groups, reason) in [
+        (vec![with_volumes("a", 3_000)], "at most 256 mirrored volumes"),
+        (
+            vec![with_volumes("a", 200), with_volumes("b", 57)],
+            "at most 256 mirrored volumes",
+        ),
+        (vec![replicated], "at most 256 mirrored volumes"),
+        (vec![with_volumes("a", 256)], "no node can have one"),
+    ] {
+        let refusal = cluster.refusal(compose(&groups));
+        assert!(refusal.contains(reason), "{refusal}");
+    }
+}
+
+#[test]
 fn a_mirrored_volume_needs_a_finished_upgrade() {
     let refusal = SchedulerBench::new(2).try_send(compose(&[database()])).unwrap_err();
     assert!(refusal.to_string().contains("upgrade finish"), "{refusal}");
