@@ -31,8 +31,8 @@ pub struct NodeConfig {
     pub name: String,
     /// Its data folder.
     pub folder: PathBuf,
-    /// The cluster file. It is written as `genesis`, the only name that older versions read.
-    #[serde(rename(deserialize = "cluster_file"), alias = "genesis")]
+    /// The cluster file. Files of earlier versions call it `genesis`.
+    #[serde(rename = "cluster_file", alias = "genesis")]
     pub genesis: PathBuf,
     /// Address for connections from other nodes.
     pub listen: SocketAddr,
@@ -302,10 +302,10 @@ mod tests {
     }
 
     #[test]
-    fn the_cluster_file_is_read_by_both_names_and_written_by_the_old_one() {
+    fn the_cluster_file_is_read_by_both_names_and_written_by_the_new_one() {
         let config = load(&LEAST.replace("genesis:", "cluster_file:")).unwrap();
         assert!(config.genesis.ends_with("genesis.json"));
-        assert!(serde_json::to_value(&config).unwrap()["genesis"].is_string());
+        assert!(serde_json::to_value(&config).unwrap()["cluster_file"].is_string());
     }
 
     #[test]

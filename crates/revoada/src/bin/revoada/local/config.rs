@@ -99,8 +99,7 @@ pub fn config(
     let mut fields = BTreeMap::from([
         ("name".to_owned(), text(&node.name)),
         ("folder".to_owned(), text(".")),
-        // Versions before 0.7.0, to which a cluster may roll back, reject the name `cluster_file`.
-        ("genesis".to_owned(), text("../../genesis.json")),
+        ("cluster_file".to_owned(), text("../../genesis.json")),
         ("listen".to_owned(), text(node.mesh.to_string())),
         (
             "seeds".to_owned(),
@@ -139,8 +138,8 @@ pub fn config(
     for argument in &record.node_args {
         let (path, value) = parse_argument(argument)?;
         // Both names stand for one field.
-        if path == ["cluster_file"] {
-            fields.remove("genesis");
+        if path == ["genesis"] {
+            fields.remove("cluster_file");
         }
         set(&mut fields, &path, value);
     }
@@ -296,6 +295,7 @@ mod tests {
         check(&["etcd.quota=8GiB", "etcd.auto_compaction.older_than=1h"]).unwrap();
         check(&["etcd.auto_compaction.all_but=10000"]).unwrap();
         check(&["cluster_file=/lab.json"]).unwrap();
+        check(&["genesis=/lab.json"]).unwrap();
         assert_eq!(check(&["etcd.quota=much"]).unwrap_err().code(), 2);
     }
 
