@@ -97,7 +97,8 @@ pub(super) fn find(
     settings: &DnsSettings,
 ) -> Result<FoundBinary, String> {
     let found = programs.and_then(|programs| programs.find_any(COREDNS));
-    let found = found.ok_or_else(|| format!("the binary {COREDNS} is missing, or prints no version"))?;
+    let found =
+        found.ok_or_else(|| format!("the binary {COREDNS} is missing, or has not printed its version in time"))?;
     for address in [ADDRESS, settings.service] {
         give(address)?;
     }

@@ -59,6 +59,8 @@ pub(super) struct KubernetesBinaries {
     declared: KubernetesMinorVersion,
     /// The version that all its API servers have reached.
     reached: Mutex<KubernetesMinorVersion>,
+    /// Time for which a binary may take to print its version.
+    version_time_max: Duration,
     /// Output of the binaries that were asked for their version.
     known: Mutex<BTreeMap<PathBuf, VersionOutput>>,
 }
@@ -123,6 +125,7 @@ impl KubernetesBinaries {
                 is_managed: false,
                 declared: KubernetesMinorVersion::of(version)?,
                 reached: Mutex::new(KubernetesMinorVersion::of(version)?),
+                version_time_max: SILENT_AFTER,
                 known: Mutex::default(),
             }),
             _ => None,
@@ -212,6 +215,18 @@ impl KubernetesBinaries {
             ));
         };
         let output = self.version_output(&file);
+        if output == SILENT {
+            return Err(DeclarationFinding::new(
+                FindingCode::ProgramVersion,
+                PATH,
+                format!(
+                    "{} is too slow: it has not printed its version within {} s",
+                    file.display(),
+                    self.version_time_max.as_secs()
+                ),
+                "check the load and the disk of the machine; a running node asks again by itself",
+            ));
+        }
         let version = version_in(&output);
         if let Some(why) = against(version) {
             let found = format!("{} reports {output:?}, and {why}", file.display());
@@ -243,14 +258,14 @@ impl KubernetesBinaries {
         if let Some(known) = known.filter(is_current) {
             return known.text;
         }
-        let text = version_of(file);
+        let text = version_of(file, self.version_time_max);
         // A file that is still being written prints nothing, and is asked again.
         let counts = !version_in(&text).is_empty() || text == SILENT;
         if let Some(stamp) = stamp.filter(|_| counts) {
             let output = VersionOutput {
                 text: text.clone(),
                 stamp,
-                expires: (text == SILENT).then(|| now + SILENT_FOR),
+                expires: (text == SILENT).then(|| now + self.version_time_max + SILENT_FOR),
             };
             self.known.lock().insert(file.to_owned(), output);
         }
@@ -295,13 +310,14 @@ fn version_skew(name: &str, found: KubernetesMinorVersion, reached: KubernetesMi
 }
 
 /// Stands for the output of a binary that does not answer.
-const SILENT: &str = "no output within 5 s";
-const SILENT_AFTER: Duration = Duration::from_secs(5);
+const SILENT: &str = "no output in time";
+/// Time limit of the question. A small machine first has to read over 100 MB of the binary from its disk.
+const SILENT_AFTER: Duration = Duration::from_secs(30);
 /// Time after which such a binary is asked again: a busy machine or a cold disk can have delayed it.
 const SILENT_FOR: Duration = Duration::from_secs(30);
 
-/// Asks a binary for its version. Returns its output, or the error. Blocks for [`SILENT_AFTER`] at most.
-fn version_of(file: &Path) -> String {
+/// Asks a binary for its version. Returns its output, or the error. Blocks for `limit` at most.
+fn version_of(file: &Path, limit: Duration) -> String {
     let asked = Command::new(file)
         .arg("--version")
         .env_clear()
@@ -318,7 +334,7 @@ fn version_of(file: &Path) -> String {
     let group = Pid::from_child(&asked);
     let (sender, receiver) = mpsc::channel();
     let waits = thread::spawn(move || sender.send(asked.wait_with_output()));
-    let output = receiver.recv_timeout(SILENT_AFTER);
+    let output = receiver.recv_timeout(limit);
     if output.is_err() {
         // It may have exited at this moment.
         let _ = kill_process_group(group, Signal::KILL);
@@ -355,7 +371,10 @@ mod tests {
     use super::*;
 
     fn programs(folder: &Path) -> KubernetesBinaries {
-        KubernetesBinaries::of(&FaceSpec::kubernetes_by("1.36", folder.display().to_string())).unwrap()
+        KubernetesBinaries {
+            version_time_max: Duration::from_secs(5),
+            ..KubernetesBinaries::of(&FaceSpec::kubernetes_by("1.36", folder.display().to_string())).unwrap()
+        }
     }
 
     #[test]
@@ -400,7 +419,9 @@ mod tests {
         for _ in 0..2 {
             let silent = programs.find("kube-scheduler").unwrap_err();
             assert_eq!(silent.code, FindingCode::ProgramVersion);
-            assert!(silent.message.contains(SILENT), "{silent}");
+            let expected = "is too slow: it has not printed its version within 5 s";
+            assert!(silent.message.ends_with(expected), "{silent}");
+            assert!(!silent.to_string().contains("other version"), "{silent}");
         }
         assert!(!survived.exists(), "the binary's child ran to its end");
         let pids = fs::read_to_string(pids).unwrap();
@@ -428,7 +449,7 @@ mod tests {
         fs::remove_file(&busy).unwrap();
         assert_eq!(programs.version_output_at(&file, start), SILENT);
         assert_eq!(
-            programs.version_output_at(&file, start + SILENT_FOR),
+            programs.version_output_at(&file, start + programs.version_time_max + SILENT_FOR),
             "Kubernetes v1.36.1"
         );
     }

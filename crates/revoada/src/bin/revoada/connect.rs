@@ -230,6 +230,11 @@ impl CommandContext {
         self.machine_control().is_some() && self.machine().is_ok_and(|machine| machine.untrusted().exists())
     }
 
+    /// Returns true if commands talk to the nodes of `up`, whose folders they can read.
+    pub fn is_of_up(&self) -> bool {
+        !self.is_remote() && self.machine_control().is_none()
+    }
+
     /// The control socket of this machine's node, if there is one and DIR has no cluster of `up`.
     fn machine_control(&self) -> Option<PathBuf> {
         let folder = self.folder().ok()?;

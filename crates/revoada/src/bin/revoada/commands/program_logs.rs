@@ -19,7 +19,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Prints the last lines of a component's log, or its whole newest file, and then follows it if requested.
 pub async fn run(context: &CommandContext, node: &str, program: &str, wanted: LogOptions) -> CommandOutcome {
-    if context.is_remote() {
+    if !context.is_of_up() {
         return from_node(context, node, program, wanted).await;
     }
     let FoundLocalCluster { folder, record } = context.local()?;
