@@ -23,6 +23,7 @@ use super::{check, declaration_file, declare, init_components, up};
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::local::machine::MachineFolders;
+use crate::local::machine_start::{NodeSighting, SLOW_WAIT};
 use crate::local::ports;
 use crate::output::note;
 
@@ -261,7 +262,7 @@ async fn create(context: &CommandContext, arguments: &InitArguments) -> CommandO
     folders.write(&folders.cluster_file(), &cluster_file.render(), FileReaders::Everyone)?;
     folders.write_config(&config)?;
     let boots = folders.start().await?;
-    if !folders.is_seen(name).await? {
+    if folders.wait_until_seen(name, SLOW_WAIT).await? != NodeSighting::Seen {
         note("the node is not the leader yet: `revoada status` shows when it is");
     }
     if let Some(programs) = programs {

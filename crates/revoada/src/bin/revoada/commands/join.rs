@@ -24,6 +24,7 @@ use super::kubernetes::setup;
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::local::machine::{MachineFolders, NodeRemains, remove};
+use crate::local::machine_start::{NodeSighting, SLOW_WAIT, USUAL_WAIT};
 use crate::local::ports;
 use crate::local::removed::RemovedNodeConfig;
 use crate::local::token_input::{OpenedTokenInput, TokenInput};
@@ -172,19 +173,7 @@ pub async fn run(context: &CommandContext, arguments: &JoinArguments) -> Command
     removed.delete()?;
     let boots = folders.start().await?;
     note_reboots(&folders, boots);
-    if !folders.is_seen(&joined.name).await? {
-        if folders.was_removed() {
-            return Err(folders.silence(&[]));
-        }
-        let message = format!(
-            "{} has joined, but it and the other nodes cannot reach each other",
-            joined.name
-        );
-        return Err(CliError::new(ErrorKind::Unavailable, message).hint(
-            "`revoada status` shows when they can. Where machines are in several networks, `revoada join --advertise \
-             IP:PORT` sets the address at which the others reach this one",
-        ));
-    }
+    must_be_seen(&folders, &joined.name).await?;
     if cluster_of(joined.genesis.as_bytes())?
         .declaration()
         .face()
@@ -195,6 +184,24 @@ pub async fn run(context: &CommandContext, arguments: &JoinArguments) -> Command
         setup::receive(context, &folders, &joined.name).await;
     }
     print_result(context, &folders, &cluster, &joined.name)
+}
+
+/// Waits until the cluster sees a node that has just joined.
+async fn must_be_seen(folders: &MachineFolders, name: &str) -> Result<(), CliError> {
+    match folders.wait_until_seen(name, SLOW_WAIT).await? {
+        NodeSighting::Seen => Ok(()),
+        _ if folders.was_removed() => Err(folders.silence(&[])),
+        NodeSighting::Silent => Err(folders.too_slow()),
+        NodeSighting::Alone => {
+            let limit = humantime::format_duration(SLOW_WAIT);
+            let message =
+                format!("{name} has joined and runs, but is not in contact with the other nodes after {limit}");
+            Err(CliError::new(ErrorKind::Unavailable, message).hint(
+                "`revoada status` shows when it is. Check the load and the firewalls of the machines. Where they are in \
+                 several networks, `revoada join --advertise IP:PORT` sets the address at which the others reach this one",
+            ))
+        }
+    }
 }
 
 /// Copies the configuration of a removed node before its files are deleted.
@@ -409,12 +416,13 @@ async fn resume(
             folders.config().display()
         ));
     }
-    if !folders.is_seen(&config.name).await? {
+    // The other machines may be off, so this wait is short.
+    if folders.wait_until_seen(&config.name, USUAL_WAIT).await? != NodeSighting::Seen {
         if folders.was_removed() {
             return Ok(None);
         }
         note(format!(
-            "the other nodes cannot reach {} yet: `revoada status` shows when they can",
+            "{} is not in contact with the other nodes yet: `revoada status` shows when it is",
             config.name
         ));
     }

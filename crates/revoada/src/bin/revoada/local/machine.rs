@@ -15,12 +15,10 @@ use revoada::node::joining::{MemberDirectory, StoredDirectory, UntrustedMembersh
 use revoada::node::{BOOTSTRAPPED_FILE, JOINED_AT, has_lost_first_data, is_node_entry};
 use revoada_core::cluster_file::ClusterFile;
 use revoada_core::error::ErrorKind;
-use revoada_core::roles::MemberLiveness;
 use revoada_core::text::shell_word;
 use revoada_mesh::identity;
 use revoada_net::durable_file::{self, FileReaders};
 use rustix::process::Signal;
-use tokio::process::Child;
 
 use super::folder::LocalClusterFolder;
 use super::process::LocalNodeProcess;
@@ -34,13 +32,8 @@ use crate::output::note;
 pub const CONFIG_FOLDER: &str = "/etc/revoada";
 /// The folder of the data, unless `--dir` names another one.
 pub const DATA_FOLDER: &str = "/var/lib/revoada";
-/// Time limit for a node to answer after its start.
-const START_LIMIT: Duration = Duration::from_secs(30);
-/// Time limit for the other nodes to see a new one.
-const SEEN_LIMIT: Duration = Duration::from_secs(10);
 /// Time limit for a node to stop.
 const STOP_LIMIT: Duration = Duration::from_secs(15);
-const PAUSE: Duration = Duration::from_millis(50);
 
 /// The files that a node and these commands write into the folders of a machine.
 const CONFIG_FILES: [&str; 5] = ["node.yaml", "genesis.json", "token", "token.next", BOOTSTRAPPED_FILE];
@@ -439,59 +432,13 @@ impl MachineFolders {
         Ok(self.has_unit)
     }
 
-    fn process(&self) -> Option<LocalNodeProcess> {
+    pub(super) fn process(&self) -> Option<LocalNodeProcess> {
         LocalNodeProcess::of_file(&self.data.join("node.pid"), &self.config())
     }
 
     /// A client of the node.
     pub fn client(&self) -> Result<Client, CliError> {
         Ok(Client::new(Endpoint::socket(self.control()), node_client::options())?)
-    }
-
-    /// Waits until the other nodes see this one; returns false if they do not within a few seconds.
-    pub async fn is_seen(&self, name: &str) -> Result<bool, CliError> {
-        let client = self.client()?;
-        let deadline = tokio::time::Instant::now() + SEEN_LIMIT;
-        while tokio::time::Instant::now() < deadline && !self.was_removed() {
-            if self.untrusted().exists() && client.local_status().await.is_ok_and(|status| status.member.is_some()) {
-                return Ok(true);
-            }
-            if let Ok(status) = client.status().await
-                && status.cluster.leader.is_some()
-                && let Some(node) = status.nodes.iter().find(|node| node.name == name)
-                && node.membership == MemberLiveness::Alive
-            {
-                return Ok(true);
-            }
-            tokio::time::sleep(PAUSE).await;
-        }
-        Ok(false)
-    }
-
-    async fn wait_for_answer(&self, mut spawned: Option<Child>) -> Result<(), CliError> {
-        let client = self.client()?;
-        let deadline = tokio::time::Instant::now() + START_LIMIT;
-        loop {
-            let error = match client.status().await {
-                Ok(_) => return Ok(()),
-                Err(_) if self.untrusted().exists() && client.local_status().await.is_ok() => return Ok(()),
-                Err(error) => error,
-            };
-            let exited = spawned.as_mut().and_then(|child| child.try_wait().ok()?);
-            if exited.is_some() || self.was_removed() {
-                let mut error = CliError::new(ErrorKind::Unavailable, "the node of this machine has exited");
-                error.failure.causes = start::log_tail(&self.log());
-                return Err(error);
-            }
-            if tokio::time::Instant::now() >= deadline {
-                let log = match self.has_unit {
-                    true => format!("journalctl -u {UNIT}"),
-                    false => format!("cat {}", self.log().display()),
-                };
-                return Err(CliError::from(error).hint(format!("`{log}` shows the log of the node")));
-            }
-            tokio::time::sleep(PAUSE).await;
-        }
     }
 
     /// Stops the node, and keeps systemd from starting it again.

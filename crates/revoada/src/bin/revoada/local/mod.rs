@@ -18,6 +18,7 @@ pub mod folder;
 pub mod jobs;
 pub mod lock;
 pub mod machine;
+pub mod machine_start;
 pub mod make;
 pub mod members;
 mod ownership;
