@@ -1,7 +1,7 @@
 //! Machines that join a running cluster, leave it, and are replaced, by the commands that an operator types.
 
 use std::fs;
-use std::io::Write as _;
+use std::io::{BufRead as _, BufReader, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::Stdio;
 use std::time::Duration;
@@ -13,6 +13,7 @@ use revoada::store::admin::{HistoryItem, NodeStatus};
 use revoada_mesh::failpoints::Failpoint;
 use revoada_mesh::identity;
 use revoada_net::random::random_bytes;
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tokio::time::Instant;
 
@@ -302,6 +303,36 @@ fn leave_deletes_the_files_of_an_interrupted_first_join() {
     second.does(&["leave", "--force", "--yes"], "");
     let remains: Vec<_> = fs::read_dir(&second.folder).unwrap().collect();
     assert!(remains.is_empty(), "{remains:?}");
+}
+
+#[tokio::test]
+async fn join_waits_for_a_node_that_takes_long_to_become_ready() {
+    let site = Site::new();
+    let (first, second) = (site.first("lab"), site.machine("b"));
+    let pid = first.status().await.unwrap().nodes[0].pid.unwrap();
+    let leader = Pid::from_raw(pid.try_into().unwrap()).unwrap();
+    let mut joining = second.spawn(&["join"], &first.token(&[]));
+    let mut notes = BufReader::new(joining.stderr.take().unwrap())
+        .lines()
+        .map(Result::unwrap);
+    assert!(notes.any(|note| note.contains("connected to")));
+    kill_process(leader, Signal::STOP).unwrap();
+    // A node that was faster than the signal ends the command without this note.
+    notes.find(|note| note.starts_with("waiting: the node"));
+    kill_process(leader, Signal::CONT).unwrap();
+    let rest: Vec<String> = notes.collect();
+    assert!(joining.wait().unwrap().success(), "{rest:?}");
+
+    for machine in [&first, &second] {
+        let config = fs::read_to_string(machine.folder.join("node.yaml")).unwrap();
+        assert!(
+            config.contains("\ncluster_file: ") && !config.contains("\ngenesis:"),
+            "{config}"
+        );
+    }
+    // Only the machine's own node knows that.
+    let refusal = first.refuses(&["logs", "node-1", "kubelet"], "");
+    assert!(refusal.contains("does not run Kubernetes"), "{refusal}");
 }
 
 #[tokio::test]

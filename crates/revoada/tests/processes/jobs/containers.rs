@@ -1,7 +1,7 @@
 //! Compose files and Pods, on hosts that each have a podman of their own.
 
 use std::fs;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
@@ -289,6 +289,57 @@ async fn a_file_for_docker_runs_under_podman_and_a_kill_for_memory_is_named() {
             is_named.then_some(()).ok_or(events)
         },
     )
+    .await;
+}
+
+/// `db` has no restart policy, and exits with 0 on SIGTERM, as databases do.
+const WITHOUT_POLICY: &str = "\
+name: shop
+services:
+  db:
+    image: localhost/bb:1
+    command: [sh, -c, \"trap 'exit 0' TERM; echo is-up; sleep 600 & wait\"]
+";
+
+#[tokio::test]
+async fn a_killed_holder_restarts_a_service_without_a_policy_and_fails_a_one_off_command() {
+    if let Some(why) = Hosts::missing().or_else(|| missing(&["podman", "runc", "busybox"], &["podman", "--version"])) {
+        return not_run("jobs::containers", &why);
+    }
+    let hosts = Hosts::new(1);
+    let mut rig = JobsRig::prepare_on_as(&hosts, "solo", declare_steady);
+    with_podman(&mut rig);
+    rig.start().await;
+    rig.file("compose.yaml", WITHOUT_POLICY);
+    rig.revoada(0, &["apply", "-f", "compose.yaml"]);
+    logged(&rig, "job/shop", "is-up", 1).await;
+    let mut run = rig.command(0, &["run", "job/shop"]);
+    let mut one_off = run.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    std::io::Read::read_exact(one_off.stdout.as_mut().unwrap(), &mut [0; 5]).unwrap();
+
+    // The holders of this cluster have its folder among their mounts.
+    let (folder, mut killed) = (rig.cluster.path().file_name().unwrap().to_str().unwrap(), 0);
+    for process in fs::read_dir("/proc").unwrap().flatten() {
+        let has =
+            |file: &str, text: &str| fs::read_to_string(process.path().join(file)).is_ok_and(|all| all.contains(text));
+        if has("cmdline", "\0task\0network\0") && has("mountinfo", folder) && has("mountinfo", " /run/revoada ") {
+            let pid = process.file_name().to_str().unwrap().parse().unwrap();
+            kill_process(Pid::from_raw(pid).unwrap(), Signal::KILL).unwrap();
+            killed += 1;
+        }
+    }
+    assert_eq!(killed, 2);
+
+    let ended = one_off.wait_with_output().unwrap();
+    let message = printed(&ended);
+    assert!(!ended.status.success() && message.contains("holder"), "{message}");
+    logged(&rig, "job/shop", "is-up", 2).await;
+    until("the events name the holder", PATIENCE, async || {
+        let events = rig.revoada(0, &["events"]);
+        assert!(!events.contains("crashed"), "{events}");
+        let is_named = events.contains("interrupted") && events.contains("holder");
+        is_named.then_some(()).ok_or(events)
+    })
     .await;
 }
 
