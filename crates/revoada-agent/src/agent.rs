@@ -43,10 +43,6 @@ use crate::{cleanup, driver_detection, fingerprint, folders, network_view, signa
 /// The first and the longest pause before the agent tries again to kill the tasks of a stray.
 const HALT_RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 
-/// The longest wait for the tasks that use mirrored volumes when the machine shuts down, and then for the unmounts. systemd
-/// kills the node after 90 s.
-const SHUTDOWN_STEP_MAX: Duration = Duration::from_secs(25);
-
 /// The leader's permission to run exclusive allocations.
 #[derive(Debug, Clone)]
 pub struct TaskLease {
@@ -397,16 +393,7 @@ impl NodeAgent {
     /// If the machine is shutting down, stops the tasks that use mirrored volumes and unmounts those. Later in the shutdown
     /// the network is gone, so their last writes could reach no other copy.
     pub async fn prepare_shutdown(&self) {
-        let copies = &self.shared.volumes.mirrors;
-        if !copies.has_copies() || !mirrors::machine::is_shutting_down().await {
-            return;
-        }
-        self.shared.fingerprint.send_modify(mirrors::machine::announce_shutdown);
-        let runners = Vec::from_iter(copies.users().into_iter().filter_map(|id| self.shared.runner(id)));
-        runners.iter().for_each(|runner| runner.stop());
-        let ended = futures::future::join_all(runners.iter().map(|runner| runner.ended()));
-        drop(tokio::time::timeout(SHUTDOWN_STEP_MAX, ended).await);
-        drop(tokio::time::timeout(SHUTDOWN_STEP_MAX, copies.close()).await);
+        crate::shutdown::prepare(&self.shared).await;
     }
 
     /// Ends the engines of its copies, after it has detached.

@@ -15,6 +15,7 @@ mod store;
 mod writers;
 
 use revoada_restic::ResticError;
+use revoada_scheduler::NodeFingerprint;
 use revoada_volumes::ArchiveSummary;
 use tokio::sync::mpsc::UnboundedSender;
 
@@ -75,8 +76,22 @@ impl VolumeBackupError {
     }
 }
 
+/// As [`back_up`], but gives up when the machine shuts down: restic would keep a mirrored volume mounted, and a paused
+/// container cannot stop.
+pub(crate) async fn back_up_unless_shutting_down(
+    agent: &AgentShared,
+    order: NodeBackupOrder,
+    events: &UnboundedSender<NodeBackupEvent>,
+) {
+    let mut machine = agent.fingerprint.subscribe();
+    tokio::select! {
+        () = back_up(agent, order, events) => {}
+        () = async { drop(machine.wait_for(NodeFingerprint::is_shutting_down).await) } => {}
+    }
+}
+
 /// Backs up the volumes of an order, and sends a result for each.
-pub(crate) async fn back_up(agent: &AgentShared, order: NodeBackupOrder, events: &UnboundedSender<NodeBackupEvent>) {
+async fn back_up(agent: &AgentShared, order: NodeBackupOrder, events: &UnboundedSender<NodeBackupEvent>) {
     match VolumeStore::open(agent, order.repository.clone()).await {
         Ok(store) => NodeBackup::new(store, &order, events).run().await,
         Err(error) => {

@@ -40,6 +40,7 @@ mod processes;
 mod publishing;
 mod routes;
 mod settings;
+mod shutdown;
 mod signals;
 mod standby;
 mod start_queue;

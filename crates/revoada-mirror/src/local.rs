@@ -1,6 +1,6 @@
 //! The parts of a copy that both of its roles use: the header, the record, the disk's queue and the outputs.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use crate::disk::{DiskQueue, DiskTask, Then};
 use crate::header::{CopyHeader, StreamPosition};
@@ -53,6 +53,8 @@ pub(crate) struct LocalCopy {
     pub problem: Option<String>,
     /// The last resync failed because the disk had no room for the undo log, so the next one keeps none.
     pub has_no_room_for_undo: bool,
+    /// The copies that cannot be dialed.
+    pub without_address: BTreeSet<CopyId>,
     links: u64,
 }
 
@@ -69,6 +71,7 @@ impl LocalCopy {
             outputs: VecDeque::new(),
             problem: None,
             has_no_room_for_undo: false,
+            without_address: BTreeSet::new(),
             links: 0,
         }
     }

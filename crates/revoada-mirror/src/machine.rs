@@ -1,5 +1,7 @@
 //! The state machine of one copy. It switches between the roles, and handles failures of its disk.
 
+use std::collections::BTreeSet;
+
 use crate::disk::{DiskAnswer, DiskFault, DiskTask, RunningTask, Then};
 use crate::header::{CopyHeader, CopyState};
 use crate::ids::CopyId;
@@ -39,6 +41,9 @@ pub enum Input {
     Disconnected(LinkId),
     /// The address of a copy has changed, so absent copies are worth another attempt.
     Redial,
+    /// The copies that cannot be dialed, because the leader gives no address for them. A new writer opens without waiting
+    /// for these.
+    WithoutAddress(BTreeSet<CopyId>),
     /// The periodic comparison with this member is due.
     Compare(CopyId),
     /// The time of [`CopyMachine::deadline_ms`] has come.
@@ -119,6 +124,7 @@ impl CopyMachine {
             (Input::Disconnected(link), Role::Writer(writer)) => writer.disconnected(local, link),
             (Input::Disconnected(link), Role::Replica(replica)) if replica.link == link => self.leave_role(),
             (Input::Redial, Role::Writer(writer)) => writer.redial(),
+            (Input::WithoutAddress(copies), _) => local.without_address = copies,
             (Input::Compare(copy), Role::Writer(writer)) => writer.compare(local, copy),
             (Input::Disconnected(_) | Input::Redial | Input::Compare(_) | Input::Tick, _) => {}
         }
@@ -397,5 +403,57 @@ fn unfit_to_write(record: &MirrorRecord, header: &CopyHeader) -> Option<&'static
         CopyState::Whole { .. } => None,
         CopyState::Joining { undo_epoch: Some(_) } if record.loss_accepted => None,
         _ => Some("its image is incomplete, because a resync has not finished"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::header::{CopyState, StreamPosition};
+    use crate::ids::{ImageId, VolumeId};
+    use crate::record::Members;
+
+    const OLD: CopyId = CopyId(1);
+    const NEW: CopyId = CopyId(2);
+
+    /// Returns what a new writer proposes at once after a clean stop of the old one, which does not answer.
+    fn first_change(without_address: &[CopyId]) -> Option<Change> {
+        let members = Members::from([OLD, NEW].map(|copy| (copy, ImageId(copy.0))));
+        let record = MirrorRecord {
+            copies: [OLD, NEW].into(),
+            in_sync: members.clone(),
+            epoch: 2,
+            opened_epoch: 1,
+            writer: Some(NEW),
+            clean: true,
+            formatted: true,
+            ..MirrorRecord::new(VolumeId(7), 32 << 20, 1)
+        };
+        let header = CopyHeader {
+            volume: record.id,
+            copy: NEW,
+            image: members[&NEW],
+            size_bytes: record.size_bytes,
+            epoch: 1,
+            writer: Some(OLD),
+            members,
+            state: CopyState::Whole { epoch: 1 },
+            token: Some(StreamPosition { epoch: 1, sequence: 9 }),
+        };
+        let mut machine = CopyMachine::new(header, MirrorSettings::default());
+        machine.handle(0, Input::WithoutAddress(without_address.iter().copied().collect()));
+        machine.handle(0, Input::Record(record));
+        machine.handle(0, Input::Open);
+        while machine.start_disk_task().is_some() {
+            machine.handle(0, Input::DiskDone(Ok(DiskAnswer::Done)));
+        }
+        machine.proposal().map(|proposal| proposal.change)
+    }
+
+    #[test]
+    fn a_new_writer_waits_only_for_members_that_have_an_address() {
+        assert_eq!(first_change(&[]), None);
+        let alone = Members::from([(NEW, ImageId(NEW.0))]);
+        assert_eq!(first_change(&[OLD]), Some(Change::Open(alone)));
     }
 }

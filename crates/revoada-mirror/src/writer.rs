@@ -259,7 +259,8 @@ impl Writer {
         self.tend_streams(local);
         if let Phase::Matching { until_ms } = self.phase {
             let has_answered = |(copy, peer): (&CopyId, &Peer)| {
-                !local.record.in_sync.contains_key(copy) || peer.stage() == Some(Stage::Greeted)
+                let is_awaited = local.record.in_sync.contains_key(copy) && !local.without_address.contains(copy);
+                !is_awaited || peer.stage() == Some(Stage::Greeted)
             };
             if until_ms <= local.now_ms || self.peers.iter().all(has_answered) {
                 self.phase = Phase::Proposing;

@@ -20,6 +20,16 @@ pub const MIRROR_KEY_ATTRIBUTE: &str = "unique.revoada.mirror-key";
 pub const MIRROR_ROOM_ATTRIBUTE: &str = "unique.revoada.mirror-room-bytes";
 /// The attribute with the reason why a node cannot serve copies.
 pub const MIRROR_PROBLEM_ATTRIBUTE: &str = "unique.revoada.mirror-problem";
+/// The value of [`MIRROR_PROBLEM_ATTRIBUTE`] by which a node announces that its machine shuts down.
+pub const MIRROR_SHUTDOWN_PROBLEM: &str = "its machine is shutting down";
+
+impl crate::NodeFingerprint {
+    /// Returns true if the node has announced the shutdown of its machine. Only nodes with copies do that.
+    pub fn is_shutting_down(&self) -> bool {
+        let problem = self.attributes.get(MIRROR_PROBLEM_ATTRIBUTE);
+        problem.is_some_and(|problem| problem == MIRROR_SHUTDOWN_PROBLEM)
+    }
+}
 
 /// Returns the engine's name of a mirrored volume on the node with this copy.
 pub fn mirror_engine_name(copy: CopyId) -> String {
@@ -178,7 +188,7 @@ pub struct CopyLabel {
 pub struct CopyPeer {
     /// The value of its node's [`MIRROR_KEY_ATTRIBUTE`].
     pub public_key: String,
-    /// Its address; none until it has reported its port.
+    /// Its address; none until it has reported its port, and while the volume does without it because its machine shuts down.
     pub address: Option<SocketAddr>,
 }
 

@@ -89,7 +89,7 @@ async fn read_order<T: DeserializeOwned>(body: Body) -> Result<T, ClientRefusal>
 pub(super) async fn back_up(agent: NodeAgent, body: Body) -> ClientAnswer {
     let (order, (events, received)) = (read_order(body).await?, tokio::sync::mpsc::unbounded_channel());
     let work = tokio::spawn(async move {
-        let work = backup::back_up(agent.shared(), order, &events);
+        let work = backup::back_up_unless_shutting_down(agent.shared(), order, &events);
         agent.shared().detached.run_until_cancelled(Box::pin(work)).await
     });
     let lines = stream::unfold((received, AbortOnDropHandle::new(work)), |(mut received, work)| async {

@@ -132,6 +132,9 @@ impl Engine {
                 .network
                 .unreachable
                 .retain(|copy, _| orders.peers.contains_key(copy));
+            let without_address = orders.peers.iter().filter(|(_, peer)| peer.address.is_none());
+            let without_address = without_address.map(|(copy, _)| *copy).collect();
+            self.feed(state, Input::WithoutAddress(without_address), DiskWork::Background);
             self.feed(state, Input::Redial, DiskWork::Background);
         }
         if let Some((_, old)) = state.network.listener.take_if(|(address, _)| *address != orders.listen) {

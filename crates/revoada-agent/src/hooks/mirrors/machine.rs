@@ -19,7 +19,7 @@ const SPARE_BYTES: u64 = 512 << 20;
 /// A change of the room is reported once it exceeds this part of it. Each report is committed to the log.
 const ROOM_CHANGE_DIVISOR: u64 = 8;
 /// The problem of a machine that shuts down.
-const SHUTS_DOWN: &str = "its machine is shutting down";
+const SHUTS_DOWN: &str = revoada_scheduler::MIRROR_SHUTDOWN_PROBLEM;
 
 /// The ability of a machine to have copies.
 pub(crate) struct MirrorCapacity {
@@ -83,14 +83,6 @@ pub(crate) async fn follow(settings: &Arc<AgentSettings>, machine: &watch::Sende
         };
         machine.send_if_modified(|machine| capacity.describe(machine));
     }
-}
-
-/// Returns true if systemd is shutting the machine down.
-pub(crate) async fn is_shutting_down() -> bool {
-    let mut question = tokio::process::Command::new("systemctl");
-    question.arg("is-system-running").kill_on_drop(true);
-    let answer = tokio::time::timeout(Duration::from_secs(2), question.output()).await;
-    matches!(answer, Ok(Ok(output)) if output.stdout.trim_ascii() == b"stopping")
 }
 
 /// Tells the leader to mount no volume on this node any more.

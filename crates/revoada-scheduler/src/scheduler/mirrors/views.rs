@@ -58,7 +58,7 @@ impl WorkState {
         CopyOrder {
             record: mirror.record.clone(),
             peers: others
-                .filter_map(|(other, copy)| Some((other, self.copy_peer(copy)?)))
+                .filter_map(|(other, copy)| Some((other, self.copy_peer(mirror, copy)?)))
                 .collect(),
             should_mount: mirror.record.writer == Some(id) && mirror.handover_since_ns.is_none() && may_fill,
             fill_from: original.map(|original| original.engine_name.clone()),
@@ -67,9 +67,22 @@ impl WorkState {
         }
     }
 
-    fn copy_peer(&self, copy: &PlacedCopy) -> Option<CopyPeer> {
+    /// Returns true if a copy's machine shuts down, and enough other copies are in sync. It then gets no address, so a new
+    /// writer drops it when it opens. Rejected: to drop it here. If all machines shut down, no writer may open, and every
+    /// copy can then take over after the boot.
+    fn is_departing(&self, mirror: &MirroredVolume, copy: &PlacedCopy) -> bool {
+        let shuts_down = |copy: &PlacedCopy| {
+            self.member_node(copy.node)
+                .is_some_and(|node| node.fingerprint.is_shutting_down())
+        };
+        let staying = self.usable_copies(mirror).filter(|(_, other)| !shuts_down(other));
+        shuts_down(copy) && staying.count() >= mirror.record.min_copies as usize
+    }
+
+    fn copy_peer(&self, mirror: &MirroredVolume, copy: &PlacedCopy) -> Option<CopyPeer> {
         let machine = &self.member_node(copy.node).filter(|node| node.trusted)?.fingerprint;
-        let address = machine.address.parse::<IpAddr>().ok().filter(|_| copy.port != 0);
+        let address = machine.address.parse::<IpAddr>().ok();
+        let address = address.filter(|_| copy.port != 0 && !self.is_departing(mirror, copy));
         Some(CopyPeer {
             public_key: machine.attributes.get(MIRROR_KEY_ATTRIBUTE)?.clone(),
             address: address.map(|address| SocketAddr::new(address, copy.port)),
@@ -167,7 +180,7 @@ impl WorkState {
                     .findings
                     .unreachable
                     .get(&id)
-                    .filter(|_| !mirror.is_in_sync(id))?;
+                    .filter(|_| !mirror.is_in_sync(id) && !self.is_departing(mirror, copy))?;
                 Some(format!(
                     "its writer cannot reach the copy on {} ({reason}); TCP port {} has to be open there",
                     copy.node_name, copy.port

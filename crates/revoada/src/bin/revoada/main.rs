@@ -175,7 +175,9 @@ fn log(verbose: u8, is_node: bool) {
         (0, false) => "error".to_owned(),
         // A node logs openraft's warnings itself, once and under its own name.
         // It logs a change of the members that has to be repeated as an error.
-        (0, true) => format!("warn,openraft=error,openraft::raft::api::management=off,{START_LOG_TARGET}=info"),
+        (0, true) => format!(
+            "warn,openraft=error,openraft::raft::api::management=off,{START_LOG_TARGET}=info,revoada_agent::shutdown=info"
+        ),
         (1, _) => "info".to_owned(),
         (2, _) => "debug".to_owned(),
         _ => "trace".to_owned(),

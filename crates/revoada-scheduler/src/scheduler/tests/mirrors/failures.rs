@@ -27,6 +27,25 @@ fn a_service_starts_on_the_other_copy_once_its_lease_has_ended() {
 }
 
 #[test]
+fn a_copy_whose_machine_shuts_down_has_no_address_unless_min_copies_needs_it() {
+    for (mirrors, is_needed) in [("data size=1GiB", false), ("data size=1GiB min_copies=2", true)] {
+        let mut cluster = MirrorBench::new(3);
+        cluster.run(compose(&[service("db", &["data"], mirrors)]));
+        let (writer, standby) = (cluster.writer(), cluster.standby());
+        let has_address = |cluster: &MirrorBench| {
+            let orders = cluster.bench.state.assignment(standby).mirrors;
+            orders[0].peers.values().next().unwrap().address.is_some()
+        };
+        let mut leaving = capable(writer.0);
+        (leaving.attributes).insert(MIRROR_PROBLEM_ATTRIBUTE.to_owned(), MIRROR_SHUTDOWN_PROBLEM.to_owned());
+        cluster.run(join(writer.0, leaving));
+        assert_eq!(has_address(&cluster), is_needed, "{mirrors}");
+        cluster.power_on(writer);
+        assert!(has_address(&cluster), "{mirrors}");
+    }
+}
+
+#[test]
 fn a_copy_whose_folder_was_emptied_does_not_take_over() {
     let mut cluster = MirrorBench::with_database(3);
     let (writer, standby) = (cluster.writer(), cluster.standby());
