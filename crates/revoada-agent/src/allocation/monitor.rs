@@ -4,6 +4,7 @@
 //! alive.
 
 use std::future::pending;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -105,7 +106,7 @@ impl TaskRunner {
         drop(runs.wait_for(Option::is_some).await);
         loop {
             if let Some(link) = link.as_mut() {
-                announce_until_closed(link, &mut runs).await;
+                announce_until_closed(link, &mut runs, &self.folder).await;
             }
             *link = None;
             backoff.wait().await;
@@ -279,7 +280,7 @@ impl TaskRunner {
             ended = async { self.keep_guard(&mut guard, runs).await; pending().await } => ended,
         };
         if let (Some(guard), Some(ended)) = (&mut guard, &ended) {
-            guard::announce(guard, ended);
+            guard::announce(guard, ended, &self.folder);
         }
         ended
     }
@@ -461,11 +462,11 @@ fn is_reset_due(board: &AllocationBoard) -> bool {
 }
 
 /// Announces a run and each of its changes, until the guard closes the connection.
-async fn announce_until_closed(link: &mut HelperLink, runs: &mut watch::Receiver<Option<TaskRun>>) {
+async fn announce_until_closed(link: &mut HelperLink, runs: &mut watch::Receiver<Option<TaskRun>>, folder: &Path) {
     loop {
         let run = runs.borrow_and_update().clone();
         if let Some(run) = run {
-            guard::announce(link, &run);
+            guard::announce(link, &run, folder);
         }
         let is_closed = tokio::select! {
             Ok(()) = runs.changed() => false,

@@ -3,15 +3,23 @@
 //! The agent tells it each run and each renewal. Past a lease's `kill` it kills that run itself, since the supervisor
 //! may hang, and past `starve` it stops feeding while a process is left. It exits, and stops the timer, when nothing is
 //! left to guard. Rejected: feeding by the supervisors, because a watchdog device has one user.
+//!
+//! At a shutdown the agent exits before some tasks do, so the guard also reads their ends from the supervisors' records. It
+//! must not stay armed until their leases end: systemd freezes and then kills all processes that remain. A second thread
+//! reads and kills, because `/proc` and the disk can each take longer than the watchdog's timeout.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::AsFd as _;
-use std::path::Path;
+use std::os::unix::net::UnixListener;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
 
+use parking_lot::Mutex;
 use revoada_supervise::guard::{ResetTimer, WatchdogDevice};
 use rustix::process::Signal;
-use rustix::time::Timespec;
+use serde::{Deserialize, Serialize};
 
 use super::link::HelperLink;
 use super::protocol::{LineConnection, TaskRun, line};
@@ -22,12 +30,9 @@ use crate::system;
 /// The socket of the guard, in the agent's folder.
 const SOCKET: &str = "guard.socket";
 /// The interval at which the guard checks the leases.
-const POLL_INTERVAL: Timespec = Timespec {
-    tv_sec: 0,
-    tv_nsec: 100_000_000,
-};
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Time for which the agent waits for the guard's greeting.
-const GREETING_TIME_MAX: std::time::Duration = std::time::Duration::from_secs(5);
+const GREETING_TIME_MAX: Duration = Duration::from_secs(5);
 /// The greeting of a guard that holds the watchdog. Any other is the reason why it does not.
 const READY: &str = "ready";
 
@@ -64,42 +69,91 @@ pub(crate) async fn connect(
     ))
 }
 
+/// A run, as the agent announces it.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+struct GuardedRun {
+    #[serde(flatten)]
+    run: TaskRun,
+    /// The folder of its supervisor; none from an agent of 0.8.0.
+    supervisor_folder: Option<PathBuf>,
+}
+
+impl GuardedRun {
+    /// Returns true if its supervisor has exited, and has recorded that no process is left.
+    fn has_recorded_end(&self) -> bool {
+        let folder = self.supervisor_folder.as_deref();
+        let recorded = folder
+            .filter(|_| !self.run.supervisor.is_alive())
+            .and_then(TaskRun::read);
+        recorded.is_some_and(|recorded| recorded.number == self.run.number && recorded.exit.is_some())
+    }
+}
+
 /// Tells the guard about a run and its lease. A run with an exit needs no more guarding.
-pub(crate) fn announce(link: &mut HelperLink, run: &TaskRun) {
+pub(crate) fn announce(link: &mut HelperLink, run: &TaskRun, supervisor_folder: &Path) {
     let mut run = run.clone();
     // The guard runs no commands, and a short line is sent whole or not at all.
     if let Some(container) = &mut run.container {
         (container.signal, container.remove) = Default::default();
         (container.check_memory, container.attach_again) = (None, None);
     }
-    link.offer(&line(&run));
+    // JSON has no form for other paths.
+    let supervisor_folder = supervisor_folder.to_str().map(PathBuf::from);
+    link.offer(&line(&GuardedRun { run, supervisor_folder }));
 }
 
-/// The runs whose processes may be alive, by their numbers.
+/// The runs whose processes may be alive, by their numbers. The lock is never held during I/O.
 #[derive(Default)]
-struct GuardedRuns(BTreeMap<u64, TaskRun>);
+struct GuardedRuns(Mutex<BTreeMap<u64, GuardedRun>>);
 
 impl GuardedRuns {
-    fn accept(&mut self, mut run: TaskRun) {
-        let known = self.0.remove(&run.number);
-        run.lease = run.lease.max(known.and_then(|known| known.lease));
+    fn accept(&self, mut new: GuardedRun) {
+        let (mut runs, run) = (self.0.lock(), &mut new.run);
+        let known = runs.remove(&run.number);
+        run.lease = run.lease.max(known.and_then(|known| known.run.lease));
         if run.exit.is_none() {
             // The end of the run before may have gone unannounced, and killing that one would hit this one.
-            self.0
-                .retain(|_, before| before.container.is_some() || before.markers != run.markers);
-            self.0.insert(run.number, run);
+            runs.retain(|_, before| before.run.container.is_some() || before.run.markers != run.markers);
+            runs.insert(run.number, new);
         }
     }
 
-    /// Kills the runs whose leases are over, by `kill`, which returns true if one had processes. Returns true if the
-    /// watchdog is fed.
-    fn check(&mut self, now_ms: u64, kill: &dyn Fn(&TaskRun) -> bool) -> bool {
-        self.0
-            .retain(|_, run| run.lease.is_some_and(|lease| now_ms < lease.kill_at_ms || kill(run)));
-        self.0
-            .values()
-            .filter_map(|run| run.lease)
-            .all(|lease| now_ms < lease.starve_at_ms)
+    /// Forgets the runs that `has_ended` accepts. Each is read just before, because the calls may be slow.
+    fn forget(&self, has_ended: &dyn Fn(&GuardedRun) -> bool) {
+        let numbers = Vec::from_iter(self.0.lock().keys().copied());
+        for number in numbers {
+            let newest = self.0.lock().get(&number).cloned();
+            if newest.is_some_and(|newest| has_ended(&newest)) {
+                self.0.lock().remove(&number);
+            }
+        }
+    }
+
+    /// Kills the runs whose leases are over, by `kill`, which returns true if one had processes. Forgets those that have
+    /// ended.
+    fn sweep(&self, now_ms: u64, kill: &dyn Fn(&TaskRun) -> bool) {
+        self.forget(&|GuardedRun { run, .. }| run.lease.is_none_or(|lease| now_ms >= lease.kill_at_ms && !kill(run)));
+        self.forget(&GuardedRun::has_recorded_end);
+    }
+
+    /// Returns true if the watchdog is fed.
+    fn allow_feeding(&self, now_ms: u64) -> bool {
+        let runs = self.0.lock();
+        let mut leases = runs.values().filter_map(|guarded| guarded.run.lease);
+        leases.all(|lease| now_ms < lease.starve_at_ms)
+    }
+
+    /// Returns an empty list, which a thread sweeps for as long as it exists.
+    fn start(kill: impl Fn(&TaskRun) -> bool + Send + 'static) -> io::Result<Arc<Self>> {
+        let runs = Arc::new(Self::default());
+        let swept = Arc::downgrade(&runs);
+        std::thread::Builder::new().name("fence".to_owned()).spawn(move || {
+            while let Some(runs) = swept.upgrade() {
+                runs.sweep(boot_time_ms(), &kill);
+                std::thread::sleep(POLL_INTERVAL);
+            }
+        })?;
+        Ok(runs)
     }
 }
 
@@ -110,17 +164,29 @@ pub(crate) fn guard_main(device: &Path) -> io::Result<()> {
     // guard.
     let _signals = system::receive_signals(&[Signal::TERM, Signal::INT, Signal::HUP])?;
     revoada_supervise::guard::prefer_this_process();
+    let runs = GuardedRuns::start(TaskRun::fence)?;
     let mut first = LineConnection::new(listener.accept()?.0);
     listener.set_nonblocking(true)?;
-    let mut watchdog = WatchdogDevice::open_for_a_while(device).inspect_err(|error| {
+    let watchdog = WatchdogDevice::open_for_a_while(device).inspect_err(|error| {
         first.send(format!("{error}\n").as_bytes());
     })?;
-    let (mut connections, mut runs, mut new) = (Vec::new(), GuardedRuns::default(), Some(first));
-    while new.is_some() || !connections.is_empty() || !runs.0.is_empty() {
+    keep_watchdog(&listener, first, &runs, Box::new(watchdog))
+}
+
+/// Takes the agents' announcements and feeds the watchdog, until no agent is connected and no run is left.
+fn keep_watchdog(
+    listener: &UnixListener,
+    first: LineConnection,
+    runs: &GuardedRuns,
+    mut watchdog: Box<dyn ResetTimer>,
+) -> io::Result<()> {
+    let (mut connections, mut new) = (Vec::new(), Some(first));
+    let interval = POLL_INTERVAL.try_into().unwrap_or_default();
+    while new.is_some() || !connections.is_empty() || !runs.0.lock().is_empty() {
         connections.extend(new.take_if(|new| new.send(format!("{READY}\n").as_bytes())));
         let mut files: Vec<_> = connections.iter().map(|link| link.stream.as_fd()).collect();
         files.push(listener.as_fd());
-        let mut ready = super::readable(&files, Some(&POLL_INTERVAL)).into_iter();
+        let mut ready = super::readable(&files, Some(&interval)).into_iter();
         connections.retain_mut(|link| {
             let lines = if ready.next() == Some(true) {
                 link.receive()
@@ -134,61 +200,13 @@ pub(crate) fn guard_main(device: &Path) -> io::Result<()> {
             announced.for_each(|run| runs.accept(run));
             lines.is_ok()
         });
-        if runs.check(boot_time_ms(), &TaskRun::fence) {
+        if runs.allow_feeding(boot_time_ms()) {
             drop(watchdog.feed());
         }
-        new = revoada_net::listener::accept_waiting(&listener).map(LineConnection::new);
+        new = revoada_net::listener::accept_waiting(listener).map(LineConnection::new);
     }
-    Box::new(watchdog).disarm()
+    watchdog.disarm()
 }
 
 #[cfg(test)]
-mod tests {
-    use super::super::protocol::{LeaseDeadlines, TaskExit};
-    use super::*;
-
-    fn guarded() -> (GuardedRuns, TaskRun) {
-        let run = TaskRun {
-            lease: Some(LeaseDeadlines {
-                stop_at_ms: 9,
-                kill_at_ms: 14,
-                starve_at_ms: 15,
-            }),
-            ..TaskRun::default()
-        };
-        let mut runs = GuardedRuns::default();
-        runs.accept(run.clone());
-        (runs, run)
-    }
-
-    #[test]
-    fn the_watchdog_starves_only_while_a_process_survives_its_lease() {
-        let (mut runs, _) = guarded();
-        assert!(runs.check(13, &|_| panic!("the lease has time left")));
-        assert!(runs.check(14, &|_| true));
-        assert!(!runs.check(15, &|_| true));
-        assert!(runs.check(16, &|_| false));
-        assert!(runs.0.is_empty());
-    }
-
-    #[test]
-    fn the_next_run_of_a_task_takes_the_place_of_one_whose_end_was_not_announced() {
-        let (mut runs, run) = guarded();
-        let markers = vec!["another task".to_owned()];
-        runs.accept(TaskRun {
-            number: 1,
-            markers,
-            ..run.clone()
-        });
-        runs.accept(TaskRun { number: 2, ..run });
-        assert_eq!(runs.0.keys().collect::<Vec<_>>(), [&1, &2]);
-    }
-
-    #[test]
-    fn a_run_that_has_ended_is_not_killed_when_its_lease_ends() {
-        let (mut runs, run) = guarded();
-        let exit = Some(TaskExit::default());
-        runs.accept(TaskRun { exit, ..run });
-        assert!(runs.check(20, &|_| panic!("its cgroup is that of the next run")));
-    }
-}
+mod tests;
