@@ -1,6 +1,6 @@
 //! The cgroups of tasks, which hold their limits and find all their processes.
 //!
-//! With cgroup v2 a task has one group below `revoada.slice`, or below the node's own group if that is all that it may
+//! With cgroup v2 a task has one group below `revoada-tasks`, or below the node's own group if that is all that it may
 //! write. With v1 it has one below the node's for each controller that it needs. A node that can create none runs tasks
 //! without. Rejected: scopes of systemd, which not every machine has.
 
@@ -8,12 +8,13 @@ use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
+use revoada_supervise::reservation::{self, NODE_SLICE, TENANT_GROUP};
 use rustix::process::{Pid, Signal, kill_process};
 
 /// The mount point of cgroups.
 const ROOT: &str = "/sys/fs/cgroup";
 /// The group of all tasks with cgroup v2.
-pub(crate) const PARENT: &str = "revoada.slice";
+pub(crate) const PARENT: &str = TENANT_GROUP;
 /// The deepest group below a task's own that is searched for processes.
 const DEPTH_MAX: usize = 8;
 
@@ -49,16 +50,25 @@ fn own_group(controller: &str) -> Option<PathBuf> {
     candidates.into_iter().find(|group| group.join("cgroup.procs").exists())
 }
 
+/// Returns the group of all tasks for a controller, if this process may write it.
+fn shared_parent(controller: &str) -> Option<PathBuf> {
+    let all = Path::new(ROOT).join(controller).join(PARENT);
+    let is_usable = fs::create_dir_all(&all).is_ok() && rustix::fs::access(&all, rustix::fs::Access::WRITE_OK).is_ok();
+    is_usable.then_some(all)
+}
+
 /// Returns the groups that a task with this name can have.
 fn candidates(name: &str, is_limited: bool) -> Vec<PathBuf> {
     let parents: Vec<PathBuf> = if is_unified() {
-        let all = Path::new(ROOT).join(PARENT);
-        let is_usable =
-            fs::create_dir_all(&all).is_ok() && rustix::fs::access(&all, rustix::fs::Access::WRITE_OK).is_ok();
-        is_usable.then_some(all).or_else(|| own_group("")).into_iter().collect()
+        shared_parent("").or_else(|| own_group("")).into_iter().collect()
     } else {
+        let parent = |controller: &&str| {
+            let own = own_group(controller)?;
+            let has_weight = *controller == "cpu" && reservation::is_in_slice(&own.to_string_lossy());
+            has_weight.then(|| shared_parent(controller)).flatten().or(Some(own))
+        };
         let controllers = &["freezer", "memory", "cpu"][..if is_limited { 3 } else { 1 }];
-        controllers.iter().filter_map(|name| own_group(name)).collect()
+        controllers.iter().filter_map(parent).collect()
     };
     parents.into_iter().map(|parent| parent.join(name)).collect()
 }
@@ -105,6 +115,8 @@ pub(crate) fn unenforced(controllers: &[&str]) -> Option<String> {
 /// Returns the groups that [`create`] has made.
 pub(crate) fn existing(name: &str) -> Vec<PathBuf> {
     let mut groups = candidates(name, true);
+    // A task that 0.8.0 has started is there.
+    groups.push(Path::new(ROOT).join(NODE_SLICE).join(name));
     groups.retain(|group| group.exists());
     groups
 }
@@ -140,10 +152,19 @@ pub(crate) fn leave_service() {
         return;
     }
     for hierarchy in ["", "unified", "systemd"].map(|name| Path::new(ROOT).join(name)) {
-        let group = hierarchy.join(PARENT).join("supervisors");
+        let group = hierarchy.join(NODE_SLICE).join("supervisors");
         if hierarchy.join("cgroup.procs").exists() && fs::create_dir_all(&group).is_ok() {
+            reservation::reserve_for_helpers(&group);
             let _ = join(&group);
         }
+    }
+}
+
+/// Creates a group of helpers with cgroup v2, by its path from the top, and gives it their reservation.
+pub(crate) fn reserve_for(path: &str) {
+    let group = Path::new(ROOT).join(path);
+    if is_unified() && fs::create_dir_all(&group).is_ok() {
+        reservation::reserve_for_helpers(&group);
     }
 }
 

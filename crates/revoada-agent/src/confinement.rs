@@ -14,6 +14,7 @@ use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
+use revoada_supervise::reservation::{Demotion, Tenant};
 use rustix::process::{Gid, Pid, Signal, Uid, WaitOptions, waitpid};
 use rustix::thread::{self, CapabilitySet, CapabilitySets};
 use serde::{Deserialize, Serialize};
@@ -64,6 +65,8 @@ impl TaskConfinement {
 
     fn apply(&self) -> Result<(), String> {
         rustix::process::setsid().map_err(|error| format!("cannot start a session: {error}"))?;
+        // podman passes the score on to its container, and may leave its monitor in this cgroup.
+        Demotion::of(Tenant::Program).apply();
         self.join_cgroups()?;
         match (&self.root, &self.user) {
             (Some(mounts), _) => root::enter(&self.folder, mounts, self.has_host_ipc)?,

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::process::{Command, ExitCode};
 
 use revoada_core::error::ErrorChain;
+use revoada_supervise::reservation::{Demotion, Tenant};
 
 use crate::hooks::{mirrors, network, volumes};
 use crate::supervisor::{self, guard, halt};
@@ -21,11 +22,17 @@ pub fn helper_main(arguments: &[OsString]) -> ExitCode {
         (Some("gateway"), [folder]) => network::lender::lender_main(folder.as_ref()),
         (Some("mirror"), rest) => {
             cgroups::leave_service();
+            cgroups::reserve_for(revoada_mirror_engine::ENGINE_CGROUP);
             return revoada_mirror_engine::engine_main(rest);
         }
         (Some("hosts"), []) => writeln!(io::stdout(), "{}", network::holder::describe()),
         (Some("detached"), [program, rest @ ..]) => {
             cgroups::leave_service();
+            Err(Command::new(program).args(rest).exec())
+        }
+        (Some("tenant"), [program, rest @ ..]) => {
+            cgroups::leave_service();
+            Demotion::of(Tenant::Program).apply();
             Err(Command::new(program).args(rest).exec())
         }
         (Some("switch"), rest) => {

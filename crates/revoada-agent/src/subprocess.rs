@@ -10,6 +10,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use revoada_scheduler::limits::TASK_MESSAGE_BYTES_MAX;
+use revoada_supervise::reservation::{Demotion, Tenant};
 use rustix::process::{Pid, Signal};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::unix::pipe;
@@ -41,6 +42,7 @@ impl SessionLeader {
         if let Some(folder) = &line.folder {
             command.current_dir(folder);
         }
+        Demotion::of(Tenant::Command).apply_to(command.as_std_mut());
         // SAFETY: between fork and exec the closure makes two system calls, and neither allocates nor locks. Descriptor 0 is
         // `input` by then.
         #[allow(unsafe_code, reason = "the standard library has no safe way to start a session")]

@@ -36,6 +36,7 @@ mod login_secret;
 mod network;
 mod node;
 mod options;
+mod outdated_unit;
 mod page;
 #[cfg(test)]
 mod pinned_file;

@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 use crate::boot::BootError;
 use crate::host_context::HostContext;
 use crate::https::HttpsSubsystem;
+use crate::outdated_unit::OutdatedUnit;
 use crate::rpc::RpcSubsystem;
 
 /// Starts the subsystems of a trusted node. Each may use those before it.
@@ -24,6 +25,7 @@ pub(crate) async fn start(
     let mut list = NodeSubsystems::default();
     list.add(RpcSubsystem(node.rpc.clone()));
     list.add(audit_pages(node));
+    list.add_if(OutdatedUnit::detect(&host.options.config.name));
     list.add(HttpsSubsystem::new(node, host.certificates.clone()));
     #[cfg(feature = "content")]
     let content = list.add_if(crate::content::NodeContent::start(node, host).await?);
@@ -116,8 +118,7 @@ impl NodeSubsystems {
     }
 
     /// Appends a subsystem unless it is disabled.
-    #[cfg(any(feature = "content", feature = "jobs"))]
-    fn add_if<S: Subsystem + 'static>(&mut self, subsystem: Option<S>) -> Option<Arc<S>> {
+    pub fn add_if<S: Subsystem + 'static>(&mut self, subsystem: Option<S>) -> Option<Arc<S>> {
         subsystem.map(|subsystem| self.add(subsystem))
     }
 

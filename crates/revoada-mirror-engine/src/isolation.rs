@@ -12,7 +12,10 @@ use crate::error::Doing as _;
 use crate::{ext4, folder, system};
 
 const CGROUPS: &str = "/sys/fs/cgroup";
-/// Every write passes several threads of two engines. On a busy machine, each would otherwise wait for its turn.
+/// The cgroup of all engines, from the top of the hierarchy.
+pub const ENGINE_CGROUP: &str = "revoada.slice/mirrors";
+/// Every write passes several threads of two engines. On a busy machine, each would otherwise wait for its turn. With
+/// the cpu controller of cgroup v2, only the weights of [`ENGINE_CGROUP`] and of its slice count against other groups.
 const NICENESS: i32 = -10;
 /// The folders below which the engine keeps all mounts, for itself and for mke2fs.
 const SYSTEM_FOLDERS: [&str; 10] = [
@@ -49,10 +52,7 @@ fn join_cgroups() {
         hierarchies.extend(["unified", "systemd"].map(|name| root.join(name)));
     }
     hierarchies.retain(|hierarchy| hierarchy.join("cgroup.procs").exists());
-    let mut groups: Vec<PathBuf> = hierarchies
-        .iter()
-        .map(|top| top.join("revoada.slice/mirrors"))
-        .collect();
+    let mut groups: Vec<PathBuf> = hierarchies.iter().map(|top| top.join(ENGINE_CGROUP)).collect();
     // With cgroup v1, the groups of tasks are below the node's, too.
     let memory = own.lines().find_map(|line| line.split_once(":memory:/"));
     let memory = memory

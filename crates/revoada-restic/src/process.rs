@@ -10,6 +10,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use revoada_net::search_path::find_program;
+use revoada_supervise::reservation::{Demotion, Tenant};
 use rustix::process::{Pid, Signal};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
 use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command};
@@ -116,6 +117,7 @@ impl Restic {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped());
+        Demotion::of(Tenant::Expendable).apply_to(command.as_std_mut());
         // SAFETY: between fork and exec the closure makes two system calls, and neither allocates nor locks.
         #[allow(unsafe_code, reason = "the standard library has no safe way to start a session")]
         unsafe {

@@ -23,6 +23,7 @@ use tokio::process::Command;
 use tokio::time::timeout;
 
 use super::process;
+use crate::reservation::{Demotion, Tenant};
 
 /// Errors that kernels return for a process id without a process.
 const GONE: [Errno; 3] = [Errno::SRCH, Errno::INVAL, Errno::NOENT];
@@ -83,6 +84,8 @@ impl DetachedCommand<'_> {
             .stderr(log)
             // Ctrl-C is meant for the node only.
             .process_group(0);
+        // The guard then protects itself.
+        Demotion::of(Tenant::Program).apply_to(command.as_std_mut());
         let child = command.spawn()?;
         let pid = child
             .id()

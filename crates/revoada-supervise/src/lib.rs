@@ -22,6 +22,11 @@ mod probe;
 )]
 mod process;
 mod program;
+#[expect(
+    unsafe_code,
+    reason = "what runs between fork and exec is not checked by the compiler"
+)]
+pub mod reservation;
 mod retry;
 
 pub use binary::{FindBinary, FoundBinary};

@@ -8,12 +8,15 @@ use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::process::{Child, Command};
 
+use crate::reservation::{Demotion, Tenant};
+
 /// Starts a process that the kernel kills when this one ends for any reason (`PR_SET_PDEATHSIG`, prctl(2)).
 ///
 /// The kernel counts the end of the *thread* that starts it: call this on one that lasts as long as the process, as the
 /// runtime's are.
 pub(super) fn spawn(command: &mut Command) -> io::Result<Child> {
     let node = getpid();
+    Demotion::of(Tenant::Program).apply_to(command.as_std_mut());
     // SAFETY: between fork and exec only system calls are made, which allocate nothing and take no locks.
     unsafe {
         command.pre_exec(move || end_with(node));

@@ -32,7 +32,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("revoada-net", &[]),
     ("revoada-volumes", &[]),
     ("revoada-kubernetes-release", &["revoada-net"]),
-    ("revoada-restic", &["revoada-net", "revoada-core"]),
+    ("revoada-restic", &["revoada-supervise", "revoada-net", "revoada-core"]),
     ("revoada-supervise", &["test-machines", "revoada-net", "revoada-core"]),
     (
         "revoada-mesh",

@@ -15,6 +15,7 @@ use revoada_core::text::is_hidden;
 use revoada_net::durable_file::{self, FileReaders};
 use revoada_net::search_path::find_program;
 use revoada_scheduler::StringMap;
+use revoada_supervise::reservation::{Demotion, Tenant};
 use rustix::process::{Pid, Signal};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -349,6 +350,8 @@ impl CallOutput {
         command.args(&line.arguments).env_clear().envs(&line.env);
         command.current_dir("/").process_group(0).stdin(Stdio::null());
         command.stdout(Stdio::piped()).stderr(Stdio::piped());
+        let is_pull = line.arguments.first().is_some_and(|verb| verb == "pull");
+        Demotion::of(if is_pull { Tenant::Program } else { Tenant::Command }).apply_to(&mut command);
         let mut child = tokio::process::Command::from(command).spawn().map_err(cannot_run)?;
         let mut guard = CallGuard(child.id().and_then(|id| Pid::from_raw(id.cast_signed())));
         tokio::join!(

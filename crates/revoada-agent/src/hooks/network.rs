@@ -470,7 +470,7 @@ fn holder_command(engine: &EngineClient, task: &TaskContext) -> Result<CommandLi
     if engine.is_podman {
         // podman's monitor may stay in the cgroup of its caller, and systemd kills that of the node at each restart.
         let program = std::mem::replace(&mut command.program, of.settings.program.clone());
-        let wrapper = ["task", "detached", &program.to_string_lossy()].map(str::to_owned);
+        let wrapper = ["task", "tenant", &program.to_string_lossy()].map(str::to_owned);
         command.arguments.splice(..0, wrapper);
     }
     Ok(command)

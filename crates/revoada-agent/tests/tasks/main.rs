@@ -116,7 +116,7 @@ async fn isolates(bench: &AgentBench) -> bool {
 fn limits_memory() -> bool {
     let is_writable =
         |file: &&str| rustix::fs::access(format!("/sys/fs/cgroup/{file}"), rustix::fs::Access::WRITE_OK).is_ok();
-    ["memory/memory.memsw.limit_in_bytes", "revoada.slice/memory.swap.max"]
+    ["memory/memory.memsw.limit_in_bytes", "revoada-tasks/memory.swap.max"]
         .iter()
         .any(is_writable)
 }

@@ -42,6 +42,7 @@ impl UntrustedWork<'_> {
         let roster = Arc::new(UntrustedRoster(self.node.clone()));
         let rpc = NodeRpc::new(self.transport.clone(), roster.clone());
         subsystems.add(RpcSubsystem(rpc.clone()));
+        subsystems.add_if(crate::outdated_unit::OutdatedUnit::detect(&options.config.name));
         let network = crate::network::settings(&options.config, &rpc, roster.clone(), self.address.clone()).await?;
         let network = subsystems.add(revoada_network::NodeNetwork::new(network));
         let place = AgentPlace {

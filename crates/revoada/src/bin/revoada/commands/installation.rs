@@ -82,7 +82,7 @@ impl Installation {
     pub fn write(&self) -> Result<(), CliError> {
         self.copy_program()?;
         let program = Path::new("/").join(self.prefix).join("bin").join(NAME);
-        write(&self.unit(), service::unit_text(&program).as_bytes())?;
+        service::write_unit(&self.unit(), &program)?;
         for (shell, path) in COMPLETIONS {
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Arguments::command(), NAME, &mut script);
@@ -127,6 +127,7 @@ impl Installation {
     pub fn delete_except_program(&self) -> Result<(), CliError> {
         let completions = COMPLETIONS.map(|(_, path)| self.at(path));
         self.delete_manual()?;
+        service::delete_companions(&self.unit())?;
         for path in completions.into_iter().chain([self.unit()]) {
             remove(&path, fs::remove_file(&path))?;
         }
@@ -233,6 +234,9 @@ mod tests {
         assert_eq!(mode & 0o777, 0o755);
         let unit = fs::read_to_string(root.path().join("usr/lib/systemd/system/revoada.service")).unwrap();
         assert!(unit.contains("\nExecStart=/usr/bin/revoada node "), "{unit}");
+        for name in ["revoada.slice", "libpod-.scope.d/10-revoada.conf"] {
+            assert!(installation.unit().with_file_name(name).is_file(), "{name}");
+        }
         assert!(files(root.path()).len() > 50);
         installation.delete_except_program().unwrap();
         installation.delete_program().unwrap();

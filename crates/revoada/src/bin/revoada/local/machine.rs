@@ -469,6 +469,7 @@ impl MachineFolders {
         })?;
         if self.has_unit {
             service::keep_edits(&service::own_unit())?;
+            service::delete_companions(&service::own_unit())?;
             paths.push(service::own_unit());
             paths.extend(drop_in::own(&service::own_unit()));
         }

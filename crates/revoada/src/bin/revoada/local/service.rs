@@ -21,7 +21,18 @@ use crate::output::note;
 pub const UNIT: &str = "revoada.service";
 /// The unit, without the path of the program.
 const TEMPLATE: &str = include_str!("../../../../packaging/revoada.service");
+/// The unit that `init` and `join` of the last release have written.
+const FORMER_TEMPLATE: &str = include_str!("../../../../packaging/revoada-0.8.0.service");
 const PROGRAM: &str = "@PROGRAM@";
+/// The files that belong beside the unit, with their content. A folder whose name ends in a dash before the unit's type
+/// has drop-ins for all units with that prefix (systemd.unit(5)).
+const COMPANIONS: [(&str, &str); 2] = [
+    ("revoada.slice", include_str!("../../../../packaging/revoada.slice")),
+    (
+        "libpod-.scope.d/10-revoada.conf",
+        include_str!("../../../../packaging/podman-scopes.conf"),
+    ),
+];
 /// This folder exists where systemd runs (sd_booted(3)).
 const SYSTEMD_RUNS: &str = "/run/systemd/system";
 /// The folder of the administrator's units, which take precedence over installed ones.
@@ -40,7 +51,7 @@ pub fn is_available() -> bool {
 
 /// Returns the unit that runs the node with `program`. systemd starts it again after a failure, but not after it was removed
 /// from its cluster.
-pub fn unit_text(program: &Path) -> String {
+fn unit_text(program: &Path) -> String {
     TEMPLATE.replace(PROGRAM, &command_line(&[program.to_string_lossy().into_owned()]))
 }
 
@@ -49,22 +60,49 @@ pub fn own_unit() -> PathBuf {
     Path::new(OWN_FOLDER).join(UNIT)
 }
 
+/// Writes a unit that runs `program`, after the files that belong beside it.
+pub fn write_unit(unit: &Path, program: &Path) -> Result<(), CliError> {
+    let text = unit_text(program);
+    let companions = COMPANIONS.map(|(name, text)| (unit.with_file_name(name), text));
+    for (path, text) in companions.into_iter().chain([(unit.to_owned(), text.as_str())]) {
+        durable_file::create_folder(durable_file::folder_of(&path), FileReaders::Everyone)
+            .and_then(|()| durable_file::write(&path, text.as_bytes(), FileReaders::Everyone))
+            .map_err(|error| CliError::file(format!("cannot write {}", path.display()), &error))?;
+    }
+    Ok(())
+}
+
+/// Deletes the files that [`write_unit`] has put beside a unit.
+pub fn delete_companions(unit: &Path) -> Result<(), CliError> {
+    for (name, _) in COMPANIONS {
+        let path = unit.with_file_name(name);
+        remove(&path, fs::remove_file(&path))?;
+        if name.contains('/') {
+            // It stays if it has the drop-ins of others.
+            drop(fs::remove_dir(durable_file::folder_of(&path)));
+        }
+    }
+    Ok(())
+}
+
 fn is_installed() -> bool {
     INSTALLED_FOLDERS
         .iter()
         .any(|folder| Path::new(folder).join(UNIT).exists())
 }
 
-/// Returns true if `unit` is the template with any program. Links to documentation do not count: they differ by version.
+/// Returns true if `unit` is a template with any program. Links to documentation do not count: they differ by version.
 fn is_unchanged(unit: &str) -> bool {
     let settings = |text: &str| -> String {
         let lines = text.split_inclusive('\n');
         lines.filter(|line| !line.starts_with("Documentation=")).collect()
     };
-    let (template, unit) = (settings(TEMPLATE), settings(unit));
-    let (before, after) = template.split_once(PROGRAM).expect("the template names its program");
-    let program = unit.strip_prefix(before).and_then(|rest| rest.strip_suffix(after));
-    program.is_some_and(|program| !program.contains('\n'))
+    let unit = settings(unit);
+    [TEMPLATE, FORMER_TEMPLATE].map(settings).iter().any(|template| {
+        let (before, after) = template.split_once(PROGRAM).expect("the template names its program");
+        let program = unit.strip_prefix(before).and_then(|rest| rest.strip_suffix(after));
+        program.is_some_and(|program| !program.contains('\n'))
+    })
 }
 
 /// Copies a unit that is about to be replaced or deleted, if somebody has changed it.
@@ -94,8 +132,7 @@ pub async fn enable() -> Result<(), CliError> {
         let program = std::env::current_exe().map_err(|error| CliError::file("cannot find this program", &error))?;
         let path = own_unit();
         keep_edits(&path)?;
-        durable_file::write(&path, unit_text(&program).as_bytes(), FileReaders::Everyone)
-            .map_err(|error| CliError::file(format!("cannot write {}", path.display()), &error))?;
+        write_unit(&path, &program)?;
     }
     systemctl(&["daemon-reload"]).await?;
     systemctl(&["enable", "--now", UNIT]).await
@@ -120,6 +157,7 @@ pub async fn prefer_installed() -> Result<(), CliError> {
     }
     keep_edits(&own)?;
     let is_enabled = systemctl(&["is-enabled", "--quiet", UNIT]).await.is_ok();
+    delete_companions(&own)?;
     // systemd resolves the dangling link by its name, so the node stays enabled if this is interrupted.
     remove(&own, fs::remove_file(&own))?;
     reload().await?;
@@ -180,6 +218,22 @@ mod tests {
             unit_text(Path::new("/opt/revoada")).replace("man:revoada-node(1)", "https://example.org/revoada");
         assert!(earlier.contains("example.org") && is_unchanged(&earlier));
         assert!(!is_unchanged(&earlier.replace("RestartSec=2", "RestartSec=9")));
+    }
+
+    #[test]
+    fn the_unit_of_the_last_release_is_unchanged() {
+        assert!(is_unchanged(&FORMER_TEMPLATE.replace(PROGRAM, "/opt/revoada")));
+    }
+
+    #[test]
+    fn the_slice_reserves_the_memory_of_the_unit_and_of_the_helpers() {
+        let megabytes = |text: &str| -> u32 {
+            let value = text.lines().find_map(|line| line.strip_prefix("MemoryMin="));
+            value.unwrap().trim_end_matches('M').parse().unwrap()
+        };
+        let (name, slice) = COMPANIONS[0];
+        assert!(TEMPLATE.contains(&format!("\nSlice={name}\n")));
+        assert_eq!(megabytes(slice), megabytes(TEMPLATE) + 2 * 32);
     }
 
     #[test]
