@@ -30,6 +30,7 @@ mod pinned;
 #[cfg(test)]
 mod pinned_file;
 mod program;
+mod selinux;
 mod store;
 mod system;
 mod tls;

@@ -20,7 +20,7 @@ use crate::buffers::BLOCK_BYTES;
 use crate::control::{Request, ask};
 use crate::error::Doing as _;
 use crate::fencing::{abort, engine_pid, in_engine};
-use crate::{ext4, folder, system};
+use crate::{ext4, folder, selinux, system};
 
 /// The time for a clean unmount, after which the mount is aborted. It allows for dropping a copy that has died.
 const UNMOUNT_TIME_MAX: Duration = Duration::from_secs(11);
@@ -74,7 +74,10 @@ fn detach(folder: &Path) {
 }
 
 fn mount_ext4(device: &Path, point: &Path) -> io::Result<()> {
-    rustix::mount::mount(device, point, "ext4", MountFlags::NODEV, c"errors=remount-ro").doing("mount the volume")
+    selinux::mount_with_label(selinux::is_enabled(), |options| {
+        rustix::mount::mount(device, point, "ext4", MountFlags::NODEV, options)
+    })
+    .doing("mount the volume")
 }
 
 /// Attaches a loop device of the same size to the engine's FUSE file.
