@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
+use std::process::{Output, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -26,11 +26,11 @@ const REOPEN_PAUSE: Duration = Duration::from_millis(100);
 /// The size above which the engine's log is begun anew.
 const LOG_BYTES_MAX: u64 = 1 << 20;
 
-/// Returns true for the release of a kernel that cannot set a loop device up in one step.
+/// Returns true for the release of a kernel that is older than revoada's minimum.
 fn is_too_old(release: &str) -> bool {
     let mut numbers = release.split(['.', '-']).map(|number| number.parse::<u32>().ok());
     let version = numbers.next().flatten().zip(numbers.next().flatten());
-    version.is_some_and(|version| version < (5, 8))
+    version.is_some_and(|version| version < (5, 10))
 }
 
 /// Checks that this process can serve copies.
@@ -39,20 +39,23 @@ fn is_too_old(release: &str) -> bool {
 /// It names the first thing that is missing.
 pub fn check_machine() -> Result<(), EngineError> {
     let can_open = |device: &str| File::options().read(true).write(true).open(device).is_ok();
-    let missing = if !rustix::process::geteuid().is_root() {
-        "a node that runs as root"
+    let (need, remedy) = if !rustix::process::geteuid().is_root() {
+        ("a node that runs as root", "start the node as root")
     } else if is_too_old(&rustix::system::uname().release().to_string_lossy()) {
-        "Linux 5.8 or later"
+        ("Linux 5.10 or later", "upgrade the kernel")
     } else if !can_open("/dev/fuse") {
-        "/dev/fuse; run `modprobe fuse`, or give the container that device"
+        ("/dev/fuse", "run `modprobe fuse`, or give the container that device")
     } else if !can_open("/dev/loop-control") {
-        "loop devices; run `modprobe loop`, or give the container /dev/loop-control"
+        (
+            "loop devices",
+            "run `modprobe loop`, or give the container /dev/loop-control",
+        )
     } else if ext4::PROGRAMS.iter().any(|program| ext4::find(program).is_none()) {
-        "mke2fs, e2fsck and resize2fs; install the package e2fsprogs"
+        ("mke2fs, e2fsck and resize2fs", "install the package e2fsprogs")
     } else {
         return Ok(());
     };
-    Err(EngineError::Unsupported(missing))
+    Err(EngineError::Unsupported { need, remedy })
 }
 
 /// The engine of the copy in one folder. All state is in the engine and in the folder, so a node that has restarted
@@ -199,6 +202,23 @@ impl CopyEngine {
         Ok(moved.await.doing("set the copy aside")?)
     }
 
+    /// Mounts a small volume with an engine of its own, writes to it, and discards it. The folder has to exist, and is not
+    /// changed. If this is cancelled or its process dies, the trial ends and leaves nothing behind.
+    ///
+    /// # Errors
+    /// The machine cannot mount a volume.
+    pub async fn run_trial(&self) -> Result<(), EngineError> {
+        task::blocking(check_machine).await?;
+        let mut command = self.command("trial");
+        command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null())
+            .stderr(Stdio::piped());
+        let mut child = command.spawn().doing("start the trial")?;
+        let _lifeline = child.stdin.take();
+        exit_code("trial", &child.wait_with_output().await?).map(drop)
+    }
+
     fn command(&self, name: &str) -> Command {
         let mut command = Command::new(&self.program);
         command.args(["task", "mirror", name]).arg(&self.folder);
@@ -214,15 +234,7 @@ impl CopyEngine {
             .output()
             .await
             .doing("start a helper")?;
-        match output.status.code().and_then(|code| u8::try_from(code).ok()) {
-            Some(code @ (0 | OPEN_AGAIN)) => Ok(code),
-            _ => Err(EngineError::Failed(
-                match String::from_utf8_lossy(&output.stderr).trim() {
-                    "" => format!("the helper `{name}` failed with {}", output.status),
-                    message => message.to_owned(),
-                },
-            )),
-        }
+        exit_code(name, &output)
     }
 
     async fn start(&self, orders: &Request) -> Result<EngineStatus, EngineError> {
@@ -268,6 +280,19 @@ impl CopyEngine {
     }
 }
 
+/// Returns the exit code of a helper, or its message if it has failed.
+fn exit_code(name: &str, output: &Output) -> Result<u8, EngineError> {
+    match output.status.code().and_then(|code| u8::try_from(code).ok()) {
+        Some(code @ (0 | OPEN_AGAIN)) => Ok(code),
+        _ => Err(EngineError::Failed(
+            match String::from_utf8_lossy(&output.stderr).trim() {
+                "" => format!("the helper `{name}` failed with {}", output.status),
+                message => message.to_owned(),
+            },
+        )),
+    }
+}
+
 fn if_present(result: io::Result<()>) -> io::Result<()> {
     match result {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -293,5 +318,16 @@ async fn status_of(
     match answer.map_err(EngineError::Unreachable)? {
         Answer::Done { status, .. } => Ok(*status),
         Answer::Failed(message) => Err(EngineError::Failed(message)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_oldest_kernel_is_5_10() {
+        let releases = ["4.19.0-27-amd64", "5.9.16", "5.10.0-32-amd64", "6.1-rc1", "unknown"];
+        assert_eq!(releases.map(is_too_old), [true, true, false, false, false]);
     }
 }

@@ -39,6 +39,7 @@ pub struct EngineOrders {
     /// The address on which it listens for a writer.
     pub listen: IpAddr,
     /// It takes its former port if that is one of these and free, and otherwise the first free one. `0..=0` is any port.
+    /// Without any port it needs no key, and reaches no other copy.
     pub ports: RangeInclusive<u16>,
     /// The other copies.
     pub peers: BTreeMap<CopyId, EnginePeer>,

@@ -30,7 +30,7 @@ use revoada_mirror::{CopyId, CopyMachine, CopyRole, DiskTask, Input, MirrorSetti
 use self::block_file::{FuseSession, PendingRequest};
 use self::links::Network;
 use self::notes::Notes;
-pub(crate) use self::requests::serve;
+pub(crate) use self::requests::{serve, serve_trial};
 use crate::control::{self, EngineOrders, EngineStatus};
 use crate::store::{self, CopyStore, Image};
 

@@ -6,8 +6,13 @@ use std::io;
 #[derive(Debug, thiserror::Error)]
 pub enum EngineError {
     /// The machine lacks something that mirrored volumes need.
-    #[error("mirrored volumes need {0}")]
-    Unsupported(&'static str),
+    #[error("mirrored volumes need {need}; {remedy}")]
+    Unsupported {
+        /// The thing that is missing.
+        need: &'static str,
+        /// The step that provides it.
+        remedy: &'static str,
+    },
     /// The engine does not run, or does not answer. [`crate::CopyEngine::ensure`] starts one that has exited.
     #[error("the engine of the copy is not responding")]
     Unreachable(#[source] io::Error),

@@ -27,7 +27,7 @@ pub(crate) fn isolate(folder: &Path) -> io::Result<()> {
     let _ = rustix::process::setsid();
     let _ = rustix::thread::set_name(c"revoada-mirror");
     join_cgroups();
-    leave_mounts(folder).doing("create a mount namespace")?;
+    isolate_mounts(folder)?;
     // A container may lack the capabilities for these. The engine then works, but not under any pressure.
     drop(fs::write("/proc/self/oom_score_adj", "-1000"));
     let _ = rustix::process::setpriority_process(None, NICENESS);
@@ -64,11 +64,21 @@ fn join_cgroups() {
     }
 }
 
+/// Gives an engine its mount namespace.
+pub(crate) fn isolate_mounts(folder: &Path) -> io::Result<()> {
+    leave_mounts(folder).doing("create a mount namespace")?;
+    // Without this list, a fence has to kill the engine instead.
+    let connections = folder.join(folder::CONNECTIONS);
+    drop(fs::create_dir(&connections));
+    let _ = rustix::mount::mount("none", &connections, "fusectl", MountFlags::empty(), None);
+    Ok(())
+}
+
 /// Enters a mount namespace that has only the mounts that the engine needs.
 ///
 /// A new namespace begins with copies of all mounts. A copy of a volume's ext4 would keep it mounted after the node has
 /// unmounted it. And the last user of that mount has to flush it when it exits, through an engine that may be itself.
-fn leave_mounts(folder: &Path) -> io::Result<()> {
+pub(crate) fn leave_mounts(folder: &Path) -> io::Result<()> {
     system::unshare_mounts()?;
     rustix::mount::mount_change("/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC)?;
     let programs = ext4::PROGRAMS.iter().filter_map(|name| ext4::find(name));
@@ -84,9 +94,5 @@ fn leave_mounts(folder: &Path) -> io::Result<()> {
             let _ = rustix::mount::unmount(point, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW);
         }
     }
-    // Without this list, a fence has to kill the engine instead.
-    let connections = folder.join(folder::CONNECTIONS);
-    drop(fs::create_dir(&connections));
-    let _ = rustix::mount::mount("none", &connections, "fusectl", MountFlags::empty(), None);
     Ok(())
 }

@@ -34,6 +34,7 @@ mod selinux;
 mod store;
 mod system;
 mod tls;
+mod trial;
 mod wire;
 
 pub use self::client::{CopyEngine, check_machine};

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use crate::mounting::{self, MountOutcome};
-use crate::{engine, system};
+use crate::{engine, system, trial};
 
 /// The exit code of the helper `mount` for [`MountOutcome::OpenAgain`].
 pub(crate) const OPEN_AGAIN: u8 = 3;
@@ -22,6 +22,8 @@ pub fn engine_main(arguments: &[OsString]) -> ExitCode {
     };
     let result = match command {
         Some("serve") => engine::serve(folder).map(done),
+        Some("trial") => trial::run(folder).map(done),
+        Some("trial-engine") => engine::serve_trial(folder).map(done),
         Some("mount") => mounting::mount(folder).map(|outcome| match outcome {
             MountOutcome::Mounted => ExitCode::SUCCESS,
             MountOutcome::OpenAgain => ExitCode::from(OPEN_AGAIN),

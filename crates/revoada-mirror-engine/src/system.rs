@@ -45,7 +45,7 @@ fn checked(result: libc::c_int) -> io::Result<libc::c_int> {
     Ok(result)
 }
 
-/// Attaches a free loop device to a file, with direct I/O. It needs Linux 5.8.
+/// Attaches a free loop device to a file, with direct I/O.
 pub(crate) fn attach_loop_device(backing: &File, block_bytes: u32) -> io::Result<LoopDevice> {
     let control = File::open("/dev/loop-control")?;
     let config = LoopConfig {

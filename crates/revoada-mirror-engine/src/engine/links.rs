@@ -117,6 +117,9 @@ impl Engine {
         state: &mut MutexGuard<'_, State>,
         orders: &EngineOrders,
     ) -> io::Result<()> {
+        if orders.ports.is_empty() {
+            return Ok(());
+        }
         if state
             .network
             .identity

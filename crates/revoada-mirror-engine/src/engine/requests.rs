@@ -33,35 +33,46 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// Runs an engine. It reads its first orders from its input, and answers them on its output.
 pub(crate) fn serve(folder: &Path) -> io::Result<()> {
     let signals = StopSignals::block();
-    // The other threads could wait for one that has panicked for ever, and the volume with them.
-    let report_panic = std::panic::take_hook();
-    std::panic::set_hook(Box::new(move |panic| {
-        report_panic(panic);
-        std::process::abort();
-    }));
-    let started = start(folder);
-    let answer = match &started {
-        Ok((engine, _)) => engine.answer(Ok(())),
-        Err(error) => Answer::Failed(error.to_string()),
-    };
-    drop(io::stdout().write_all(&control::line(&answer)));
-    let (engine, _lock) = started?;
+    let (engine, _lock) = start_and_answer(folder, isolation::isolate)?;
     signals.wait();
     engine.wait_until(SHUTDOWN_TIME_MAX, |state| !is_in_use(state));
     engine.stop();
     std::process::exit(0)
 }
 
+/// Runs the engine of a trial until its input ends. It stays in the control group of its parent, and gets no priority.
+pub(crate) fn serve_trial(folder: &Path) -> io::Result<()> {
+    let _running = start_and_answer(folder, isolation::isolate_mounts)?;
+    drop(io::copy(&mut io::stdin(), &mut io::sink()));
+    std::process::exit(0)
+}
+
+fn start_and_answer(folder: &Path, isolate: fn(&Path) -> io::Result<()>) -> io::Result<(Arc<Engine>, File)> {
+    // The other threads could wait for one that has panicked for ever, and the volume with them.
+    let report_panic = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        report_panic(panic);
+        std::process::abort();
+    }));
+    let started = start(folder, isolate);
+    let answer = match &started {
+        Ok((engine, _)) => engine.answer(Ok(())),
+        Err(error) => Answer::Failed(error.to_string()),
+    };
+    drop(io::stdout().write_all(&control::line(&answer)));
+    started
+}
+
 fn is_in_use(state: &State) -> bool {
     state.live_session().is_some_and(|session| session.is_open)
 }
 
-fn start(folder: &Path) -> io::Result<(Arc<Engine>, File)> {
+fn start(folder: &Path, isolate: fn(&Path) -> io::Result<()>) -> io::Result<(Arc<Engine>, File)> {
     let Request::Orders(orders) = control::read(io::stdin())? else {
         return Err(io::Error::other("an engine needs orders on its input"));
     };
     let folder = folder.canonicalize()?;
-    isolation::isolate(&folder)?;
+    isolate(&folder)?;
     let lock = File::options()
         .append(true)
         .create(true)
