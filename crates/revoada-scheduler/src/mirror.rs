@@ -63,6 +63,12 @@ pub struct MirroredVolume {
     pub converted_from: Option<String>,
     /// The move that a user has asked for.
     pub relocation: Option<MirrorRelocation>,
+    /// The reason why the last move was given up.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub move_failure: Option<String>,
+    /// The reason why a writer could not mount or fill it. It stays until one has, also if that is another.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mount_failure: Option<String>,
     /// The node from which it was moved last, whose copy is the first one to go.
     pub vacated: Option<WorkId>,
     /// The time since which the writer is asked to unmount it, so that another copy can take over without a resync.
@@ -105,6 +111,15 @@ pub struct PlacedCopy {
     pub problem: Option<String>,
     /// The error keeps its engine from running, or the volume from being mounted.
     pub is_broken: bool,
+    /// As [`ReportedCopy::is_mounted`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub is_mounted: Option<bool>,
+    /// The time since which its engine listens, and the writer cannot reach it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unreachable_since_ns: Option<u64>,
+    /// That has lasted longer than the writer needs to notice a new engine.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_port_closed: bool,
     /// The time since which it has an error, or its node does not answer.
     pub trouble_since_ns: Option<u64>,
     /// The time at which an operator has allowed the removal of its node, even if it is the last copy in sync.
@@ -144,6 +159,15 @@ pub struct MirrorRelocation {
     pub to: WorkId,
     /// That node has all data of the volume's services, so they stop and start there.
     pub is_switching: bool,
+    /// The node to which it returns if the move is given up; none for that return.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub from: Option<WorkId>,
+    /// A service used it when the move began.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub had_users: bool,
+    /// The time since which the node is the writer.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mounting_since_ns: Option<u64>,
 }
 
 /// Everything that a node needs for one of its copies.
@@ -219,6 +243,9 @@ pub struct ReportedCopy {
     pub problem: Option<String>,
     /// Several attempts in a row to mount it have failed.
     pub cannot_mount: bool,
+    /// The volume is mounted from it; none from a node of version 0.8.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub is_mounted: Option<bool>,
     /// Its findings as the writer.
     pub findings: WriterFindings,
     /// It has the files of [`CopyOrder::fill_from`].

@@ -23,6 +23,12 @@ pub struct MirrorSummary {
     pub copies: Vec<CopySummary>,
     /// The name of the node to which it is being moved.
     pub moving_to: Option<String>,
+    /// The reason why its last move was given up.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub move_failure: Option<String>,
+    /// Its writer cannot mount or fill it. `problem` has the reason.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub cannot_mount: bool,
     /// The reason why it cannot be used or lacks copies, with the remedy.
     pub problem: Option<String>,
 }
@@ -39,7 +45,7 @@ pub struct CopySummary {
     pub node_id: WorkId,
     /// Its state.
     pub state: CopyCondition,
-    /// The volume is mounted on its node.
+    /// Its node mounts the volume.
     pub is_writer: bool,
     /// The part of its resync that is done; none if the writer does not send to it now.
     pub resync_percent: Option<u8>,

@@ -375,6 +375,8 @@ pub enum VolumeCondition {
     Degraded,
     /// It is mirrored, and has too few copies in sync to be used.
     Unavailable,
+    /// It is mirrored, and its writer cannot mount it.
+    CannotMount,
 }
 
 impl VolumeCondition {
@@ -390,6 +392,7 @@ impl VolumeCondition {
             Self::NodeRemoved => "node removed",
             Self::Degraded => "degraded",
             Self::Unavailable => "unavailable",
+            Self::CannotMount => "cannot mount",
         }
     }
 }
@@ -399,6 +402,7 @@ impl VolumeSummary {
     pub fn condition(&self) -> VolumeCondition {
         match (self.status, self.node_status) {
             (VolumeStatus::Deleting, _) => VolumeCondition::Deleting,
+            _ if self.mirror.as_ref().is_some_and(|mirror| mirror.cannot_mount) => VolumeCondition::CannotMount,
             _ if let Some(mirror) = self.mirror.as_ref().filter(|mirror| mirror.is_degraded()) => {
                 match mirror.usable_copies().count() < mirror.min_copies as usize {
                     true => VolumeCondition::Unavailable,

@@ -23,6 +23,19 @@ impl WorkNode {
         self.status == WorkNodeStatus::Ready && self.is_eligible()
     }
 
+    /// Returns the reason why it cannot take over a volume, if it has a container engine that does not answer.
+    pub fn engine_obstacle(&self) -> Option<String> {
+        let engine = self
+            .fingerprint
+            .drivers
+            .get("docker")
+            .filter(|engine| !engine.healthy)?;
+        Some(format!(
+            "the container engine of {} does not answer ({})",
+            self.name, engine.description
+        ))
+    }
+
     pub(super) fn add_event(&mut self, subsystem: &str, message: &str, time_ns: u64) {
         self.events
             .drain(..self.events.len().saturating_sub(limits::NODE_EVENTS_KEPT - 1));

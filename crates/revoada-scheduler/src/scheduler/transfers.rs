@@ -322,6 +322,8 @@ impl WorkState {
             format!("the node {node_name} is the witness, which holds no volumes")
         } else if !node.is_eligible() {
             format!("the node {node_name} is draining or ineligible")
+        } else if let Some(reason) = node.engine_obstacle() {
+            reason
         } else if let Some((claim, path)) = beside {
             format!(
                 "{:?} of the job {:?} uses the volume, and also has data on {} that cannot move ({path}); put that data \

@@ -86,6 +86,7 @@ fn row<'a>(visit: &PageVisit, volume: &'a VolumeSummary) -> VolumeRow<'a> {
         VolumeCondition::Missing
         | VolumeCondition::NodeDown
         | VolumeCondition::NodeRemoved
+        | VolumeCondition::CannotMount
         | VolumeCondition::Unavailable => PageTone::Bad,
     };
     let namespace = (volume.namespace != DEFAULT_NAMESPACE).then(|| format!("in {}", volume.namespace));

@@ -137,7 +137,7 @@ impl WorkState {
         if self.all::<MirroredVolume>().len() >= MIRRORS_MAX {
             return Some(format!("a cluster may have at most {MIRRORS_MAX} mirrored volumes"));
         }
-        let obstacle = self.copy_obstacle(node, options.size_bytes)?;
+        let obstacle = self.present_obstacle(node, options.size_bytes)?;
         Some(format!("the node {} {obstacle}", node.name))
     }
 

@@ -5,10 +5,8 @@ use std::time::Duration;
 
 use revoada_core::text::{byte_size, enumerated, shell_word};
 
-use crate::scheduler::ranking::NodeRanking;
 use crate::{
-    CopyId, MirrorCommand, MirrorOptions, MirrorRelocation, MirroredVolume, NamespacedName, PlacedCopy, WorkId,
-    WorkRefused, WorkState,
+    CopyId, MirrorCommand, MirrorOptions, MirroredVolume, NamespacedName, PlacedCopy, WorkId, WorkRefused, WorkState,
 };
 
 /// The time for which the acceptance of a loss allows the removal of a node. A removal may wait 20 minutes for other data.
@@ -27,6 +25,7 @@ impl WorkState {
             MirrorCommand::Move { volume, to } => {
                 let companions = self.companions_of(&volume).into_iter().map(|one| (*one).clone());
                 for mut mirror in Vec::from_iter([self.mirror_to_change(&volume)?].into_iter().chain(companions)) {
+                    mirror.move_failure = None;
                     match to {
                         Some(to) => self.begin_relocation(&mut mirror, to)?,
                         None => (mirror.relocation, mirror.vacated) = (None, mirror.relocation.map(|one| one.to)),
@@ -72,39 +71,6 @@ impl WorkState {
         let mut record = mirror.record.clone();
         record.grow(size_bytes).map_err(|error| refused(error.to_string()))?;
         mirror.record = record;
-        Ok(())
-    }
-
-    fn begin_relocation(&mut self, mirror: &mut MirroredVolume, to: WorkId) -> Result<(), WorkRefused> {
-        let (node, name) = (self.node_for(to)?, mirror.volume.name.clone());
-        let refused = |reason: &str| WorkRefused::Invalid(format!("the volume {name:?} cannot move: {reason}"));
-        if let Some(reason) = self.unavailability(mirror) {
-            return Err(refused(&reason));
-        } else if mirror.awaits_files() {
-            return Err(refused("it is still being filled"));
-        } else if !node.is_open() {
-            return Err(refused(&format!("{} is down, draining or ineligible", node.name)));
-        }
-        for user in self.mirror_users(&mirror.volume) {
-            if !NodeRanking::new(self, user.version.clone(), user.position).keeps(to) {
-                let (job, group) = (&user.version.job.id, &user.version.job.task_groups[user.position].name);
-                return Err(refused(&format!(
-                    "the constraints of {group:?} of the job {job:?} rule out {}",
-                    node.name
-                )));
-            }
-        }
-        if mirror.copy_on(to).is_none() {
-            if let Some(obstacle) = self.copy_obstacle(&node, mirror.record.wanted_size_bytes) {
-                return Err(refused(&format!("{} {obstacle}", node.name)));
-            }
-            (self.add_copy(mirror, &node)).ok_or_else(|| refused("it has too many copies"))?;
-        }
-        mirror.vacated = mirror.writer().map(|writer| writer.node);
-        mirror.relocation = Some(MirrorRelocation {
-            to,
-            is_switching: false,
-        });
         Ok(())
     }
 

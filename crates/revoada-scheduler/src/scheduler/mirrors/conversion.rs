@@ -5,7 +5,7 @@
 
 use revoada_core::text::byte_size;
 
-use super::copies::unfit_reason;
+use super::copies::{trial_obstacle, unfit_reason};
 use crate::scheduler::data_claims::NAMED_VOLUME;
 use crate::{
     DataClaim, MirrorOptions, MirrorRecord, MirroredVolume, NamespacedName, VolumeConversion, VolumeId, VolumeKey,
@@ -178,7 +178,10 @@ impl WorkState {
         let mut replaced = old.clone();
         Self::begin_deletion(&mut replaced);
         self.put(replaced);
-        if is_running && self.member_node(node).is_some_and(|node| unfit_reason(node).is_none()) {
+        let obstacle = self
+            .member_node(node)
+            .map(|node| unfit_reason(node).or_else(|| trial_obstacle(node)));
+        if is_running && obstacle == Some(None) {
             let grown = MirrorOptions {
                 size_bytes: old.record.wanted_size_bytes,
                 ..old.options

@@ -13,12 +13,14 @@ use crate::limits::MIRROR_COPY_ABSENCE_MAX;
 use crate::scheduler::ranking::NodeRanking;
 use crate::{
     Allocation, CopyDuty, CopyId, JobVersion, MIRROR_KEY_ATTRIBUTE, MIRROR_PROBLEM_ATTRIBUTE, MIRROR_ROOM_ATTRIBUTE,
-    MirroredVolume, NamespacedName, PlacedCopy, VolumeRecord, VolumeStatus, WorkId, WorkNode, WorkNodeStatus,
-    WorkState,
+    MachineCheck, MachineCheckState, MirroredVolume, NamespacedName, PlacedCopy, VolumeRecord, VolumeStatus, WorkId,
+    WorkNode, WorkNodeStatus, WorkState,
 };
 
 /// The time for which a copy may report an error before another node gets one in its place.
 const FAILURE_TIME_MAX: Duration = Duration::from_secs(30);
+/// The time in which a writer connects to an engine that has begun to listen, and reports that.
+const REDIAL_TIME_MAX: Duration = Duration::from_secs(15);
 
 /// A group of a job's newest version that mounts a volume.
 pub(super) struct MirrorUser {
@@ -40,6 +42,19 @@ pub(super) fn unfit_reason(node: &WorkNode) -> Option<String> {
     }
 }
 
+/// Returns the reason why a node is not known to mount volumes, as a clause after its name. Its copies stay all the same.
+pub(super) fn trial_obstacle(node: &WorkNode) -> Option<String> {
+    let trial = node.fingerprint.check(MachineCheck::MOUNT)?;
+    match trial.state {
+        MachineCheckState::Running => Some("is still mounting its trial volume".to_owned()),
+        MachineCheckState::Failed => Some(format!(
+            "cannot mount a trial volume ({}; `revoada doctor` shows the remedy)",
+            trial.detail
+        )),
+        MachineCheckState::Passed | MachineCheckState::Skipped => None,
+    }
+}
+
 fn zone_of(node: &WorkNode) -> Option<&String> {
     node.fingerprint.meta.get("zone")
 }
@@ -56,12 +71,20 @@ impl WorkState {
         room.saturating_sub(reserved.sum())
     }
 
-    /// Returns the reason why a node cannot get copies of this size, as a clause after its name.
+    /// Returns the reason why a node cannot get copies of this size, as a clause after its name. A trial that still runs
+    /// is none: it delays a copy, and refuses no job.
     pub(super) fn copy_obstacle(&self, node: &WorkNode, size_bytes: u64) -> Option<String> {
-        unfit_reason(node).or_else(|| {
+        let has_failed = (node.fingerprint.check(MachineCheck::MOUNT)).is_some_and(|trial| trial.has_failed());
+        let of_trial = || trial_obstacle(node).filter(|_| has_failed);
+        unfit_reason(node).or_else(of_trial).or_else(|| {
             let free_bytes = self.free_mirror_bytes(node);
             (free_bytes < size_bytes).then(|| format!("has room for only {}", byte_size(free_bytes)))
         })
+    }
+
+    /// Returns the reason why a node cannot get a copy of this size now.
+    pub(super) fn present_obstacle(&self, node: &WorkNode, size_bytes: u64) -> Option<String> {
+        self.copy_obstacle(node, size_bytes).or_else(|| trial_obstacle(node))
     }
 
     /// Returns the groups that mount a volume, of the jobs that are not stopped.
@@ -134,6 +157,7 @@ impl WorkState {
             Self::retire_copy(mirror, id);
         }
         self.forget_vanished_copies(mirror);
+        self.note_closed_ports(mirror);
         let given_up = self.given_up_copies(mirror);
         if mirror.record.recovering {
             return;
@@ -163,6 +187,19 @@ impl WorkState {
                 self.member_node(copy.node).is_some() && report.is_none_or(|report| report.contains_key(id));
             copy.duty == CopyDuty::Serve || may_exist
         });
+    }
+
+    /// Notes the copies that the writer does not reach, although their engines have listened for a while.
+    fn note_closed_ports(&mut self, mirror: &mut MirroredVolume) {
+        for (id, copy) in &mut mirror.copies {
+            let report = self.memory.mirrors.reports.get(&copy.node);
+            let listens = report.is_some_and(|report| report.get(id).is_some_and(|reported| reported.port != 0));
+            let is_unreachable =
+                listens && self.is_node_ready(copy.node) && mirror.findings.unreachable.contains_key(id);
+            let since_ns = is_unreachable.then(|| copy.unreachable_since_ns.unwrap_or(self.now_ns()));
+            copy.unreachable_since_ns = since_ns;
+            copy.is_port_closed = since_ns.is_some_and(|since_ns| self.has_lasted(since_ns, REDIAL_TIME_MAX));
+        }
     }
 
     /// Notes since when copies are absent or fail, and returns those that have to be replaced.
@@ -195,7 +232,7 @@ impl WorkState {
         let is_free = |node: &&Arc<WorkNode>| {
             node.is_open()
                 && mirror.copy_on(node.id).is_none()
-                && self.copy_obstacle(node, mirror.record.wanted_size_bytes).is_none()
+                && self.present_obstacle(node, mirror.record.wanted_size_bytes).is_none()
         };
         let nodes: Vec<_> = self.all::<WorkNode>().filter(is_free).cloned().collect();
         if nodes.len() <= 1 {

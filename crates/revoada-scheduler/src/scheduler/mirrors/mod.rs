@@ -15,6 +15,7 @@ mod copies;
 mod holders;
 mod placement;
 mod recovery;
+mod relocation;
 mod reports;
 mod views;
 mod writer;
@@ -64,6 +65,12 @@ impl MirroredVolume {
 
     fn writer(&self) -> Option<&PlacedCopy> {
         self.copies.get(&self.record.writer?)
+    }
+
+    /// Returns true if its writer has mounted it. Of a node that does not report that, only the open epoch is known.
+    fn is_mounted(&self) -> bool {
+        let is_open = self.record.opened_epoch == self.record.epoch && !self.record.clean;
+        is_open && (self.writer()).is_some_and(|writer| writer.is_mounted.unwrap_or(writer.problem.is_none()))
     }
 
     fn is_in_sync(&self, copy: CopyId) -> bool {
@@ -178,6 +185,12 @@ impl WorkState {
     /// Returns the number of mirrored volumes that have fewer copies in sync than they should.
     pub fn degraded_mirrors(&self) -> u32 {
         self.live_mirrors().filter(|mirror| self.is_degraded(mirror)).count() as u32
+    }
+
+    /// Returns the number of mirrored volumes that their writers cannot mount.
+    pub fn unmountable_mirrors(&self) -> u32 {
+        let failing = self.live_mirrors().filter(|mirror| mirror.mount_failure.is_some());
+        failing.count() as u32
     }
 
     /// Returns true once a time span has passed, and otherwise has the volumes compared again then.

@@ -120,7 +120,7 @@ impl WorkState {
     /// A new volume begins on a node with room for `size_bytes`, which has to be that of the ordinary volume of its name.
     fn nodes_for_new_mirror(&self, volume: &NamespacedName, size_bytes: u64) -> AllowedNodes {
         let NamespacedName { namespace, name } = volume;
-        let fits = |node: &&Arc<WorkNode>| self.copy_obstacle(node, size_bytes).is_none();
+        let fits = |node: &&Arc<WorkNode>| self.present_obstacle(node, size_bytes).is_none();
         let mut nodes: BTreeSet<WorkId> = self.all::<WorkNode>().filter(fits).map(|node| node.id).collect();
         let originals = self.volumes_named(namespace, name);
         let originals: Vec<_> = originals.filter(|one| one.status == VolumeStatus::Active).collect();
@@ -138,7 +138,7 @@ impl WorkState {
                 let transfer = self.wait_for_transfer(original);
                 nodes.retain(|node| *node == original.key.node && !original.missing && transfer.is_none());
                 let node = self.member_node(original.key.node);
-                let obstacle = node.and_then(|node| self.copy_obstacle(node, size_bytes));
+                let obstacle = node.and_then(|node| self.present_obstacle(node, size_bytes));
                 transfer.unwrap_or_else(|| {
                     format!(
                         "waits to mirror its volume {name}, whose data is on {}, which {}; to move the data, run: revoada \

@@ -52,6 +52,10 @@ fn take_report(mirror: &mut MirroredVolume, node: &WorkNode, id: CopyId, reporte
         .or(of_engine.and_then(|report| report.problem.as_ref()));
     copy.problem = problem.map(|problem| bounded_text(problem, TASK_MESSAGE_BYTES_MAX));
     copy.is_broken = reported.problem.is_some() && (reported.port == 0 || reported.cannot_mount);
+    copy.is_mounted = reported.is_mounted;
+    if mirror.record.writer == Some(id) {
+        note_mount(mirror);
+    }
     let Some(report) = of_engine.filter(|_| mirror.record.writer == Some(id)) else {
         return;
     };
@@ -66,5 +70,18 @@ fn take_report(mirror: &mut MirroredVolume, node: &WorkNode, id: CopyId, reporte
     });
     if let Some(conversion) = &mut mirror.conversion {
         conversion.is_filled |= reported.is_filled;
+    }
+}
+
+/// Notes whether the writer, which has just reported, can mount the volume.
+fn note_mount(mirror: &mut MirroredVolume) {
+    let failure = mirror.writer().and_then(|writer| {
+        let problem = writer.problem.as_ref()?;
+        Some(format!("the mount on {} has failed: {problem}", writer.node_name))
+    });
+    if mirror.is_mounted() && !(mirror.awaits_files() && failure.is_some()) {
+        mirror.mount_failure = None;
+    } else if failure.is_some() {
+        mirror.mount_failure = failure;
     }
 }

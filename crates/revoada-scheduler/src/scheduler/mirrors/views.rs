@@ -153,7 +153,7 @@ impl WorkState {
             let lacking = (mirror.options.copies as usize).checked_sub(mirror.served().count());
             let nodes = self.all::<WorkNode>().filter(|node| mirror.copy_on(node.id).is_none());
             let reasons = nodes.take(8).map(|node| {
-                let obstacle = self.copy_obstacle(node, mirror.record.wanted_size_bytes);
+                let obstacle = self.present_obstacle(node, mirror.record.wanted_size_bytes);
                 format!("{} {}", node.name, obstacle.as_deref().unwrap_or("takes no work"))
             });
             let reasons = enumerated(&Vec::from_iter(reasons));
@@ -181,6 +181,12 @@ impl WorkState {
                     .unreachable
                     .get(&id)
                     .filter(|_| !mirror.is_in_sync(id) && !self.is_departing(mirror, copy))?;
+                if !copy.is_port_closed {
+                    return Some(format!(
+                        "its writer waits for the engine of the copy on {}",
+                        copy.node_name
+                    ));
+                }
                 Some(format!(
                     "its writer cannot reach the copy on {} ({reason}); TCP port {} has to be open there",
                     copy.node_name, copy.port
@@ -193,6 +199,7 @@ impl WorkState {
             mirror.findings.growth_awaits_start.then(|| advice.to_owned())
         };
         self.unavailability(mirror)
+            .or_else(|| mirror.mount_failure.clone())
             .or(failed)
             .or_else(unplaced)
             .or_else(differs)
@@ -229,6 +236,8 @@ impl WorkState {
             min_copies: mirror.options.min_copies,
             copies,
             moving_to: destination.map(|node| node.name.clone()),
+            move_failure: mirror.move_failure.clone(),
+            cannot_mount: mirror.mount_failure.is_some(),
             problem: self.mirror_problem(mirror),
         }
     }

@@ -94,24 +94,6 @@ impl WorkState {
         mirror.copy_on(best.filter(|node| present.is_none() || node.is_eligible())?.id)
     }
 
-    fn advance_relocation(&mut self, mirror: &mut MirroredVolume) {
-        let Some(mut relocation) = mirror.relocation.take() else {
-            return;
-        };
-        let has_arrived = mirror.writer().is_some_and(|writer| writer.node == relocation.to);
-        let copy = mirror.copy_on(relocation.to).and_then(|id| mirror.copies.get(&id));
-        let is_possible = copy.is_some_and(|copy| copy.problem.is_none())
-            && self.member_node(relocation.to).is_some_and(|node| node.is_open());
-        if has_arrived || !is_possible {
-            mirror.vacated.take_if(|_| !has_arrived);
-            return;
-        }
-        let is_there = |one: &MirroredVolume| one.copy_on(relocation.to).is_some_and(|id| one.is_in_sync(id));
-        relocation.is_switching =
-            is_there(mirror) && self.companions_of(&mirror.volume).iter().all(|one| is_there(one));
-        mirror.relocation = Some(relocation);
-    }
-
     /// Keeps the ordinary record of a volume on the node of its writer.
     pub(super) fn follow_writer(&mut self, mirror: &MirroredVolume) {
         let old = self.volume_record_of(&mirror.volume).cloned();
@@ -128,8 +110,11 @@ impl WorkState {
         if let Some(old) = old.as_ref().filter(|old| old.key != key) {
             self.remove::<VolumeRecord>(&old.key);
         }
+        // The backups of a converted volume have its name, and can be restored into it.
+        let original = (mirror.conversion.as_ref()).and_then(|one| self.get::<VolumeRecord>(&one.original));
         let old = old.map(Arc::unwrap_or_clone).unwrap_or_else(|| VolumeRecord {
             create_ns: self.now_ns(),
+            backup_ns: original.and_then(|original| original.backup_ns),
             ..VolumeRecord::default()
         });
         self.put(VolumeRecord {

@@ -205,3 +205,22 @@ fn an_ordinary_volume_holds_a_replica_whose_first_start_was_never_reported() {
             .starts_with(&format!("waits for node {}", first.node_name))
     );
 }
+
+#[test]
+fn a_port_is_blamed_only_when_its_engine_has_listened_for_a_while() {
+    let mut cluster = MirrorBench::with_database(2);
+    let standby = cluster.standby();
+    let blames_port_after = |cluster: &mut MirrorBench, seconds: u64| {
+        cluster.converge();
+        cluster.bench.wait(seconds * SECOND);
+        cluster.converge();
+        cluster.summary().problem.unwrap().contains("has to be open")
+    };
+    cluster.power_off(standby);
+    (cluster.are_resyncs_held, cluster.unreachable) = (true, Some((standby, 0)));
+    cluster.power_on(standby);
+    assert!(!blames_port_after(&mut cluster, 60));
+    cluster.unreachable = Some((standby, 7_400));
+    assert!(!blames_port_after(&mut cluster, 5));
+    assert!(blames_port_after(&mut cluster, 15));
+}

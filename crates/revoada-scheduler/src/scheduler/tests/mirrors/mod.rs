@@ -3,7 +3,9 @@
 mod admission;
 mod bindings;
 mod failures;
+mod moves;
 mod operators;
+mod trials;
 
 use revoada_mirror::{Change, CopyState, ImageId, Proposal};
 
@@ -20,6 +22,10 @@ struct MirrorBench {
     are_resyncs_held: bool,
     /// The node whose copies have new, empty images.
     emptied: Option<WorkId>,
+    /// The nodes that do not mount a volume, each with the error that it reports, if any.
+    stuck_mounts: BTreeMap<WorkId, Option<&'static str>>,
+    /// Writers cannot connect to the copy of this node, whose engine listens on this port.
+    unreachable: Option<(WorkId, u16)>,
 }
 
 fn capable(number: u128) -> NodeFingerprint {
@@ -71,6 +77,8 @@ impl MirrorBench {
             disks: BTreeMap::new(),
             are_resyncs_held: false,
             emptied: None,
+            stuck_mounts: BTreeMap::new(),
+            unreachable: None,
         }
     }
 
@@ -93,6 +101,10 @@ impl MirrorBench {
 
     fn mirror(&self) -> Arc<MirroredVolume> {
         self.bench.state.mirror_named("default", "data").unwrap().clone()
+    }
+
+    fn summary(&self) -> MirrorSummary {
+        self.bench.state.mirror_summary(&self.mirror())
     }
 
     fn writer(&self) -> WorkId {
@@ -177,6 +189,18 @@ impl MirrorBench {
             let mut copy = disk.entry(order.copy).or_default().clone();
             (copy.label, copy.port) = (Some(order.label.clone()), 7_400);
             copy.is_filled = order.should_mount && order.fill_from.is_some() && record.formatted;
+            let stuck = self.stuck_mounts.get(&node).filter(|_| order.should_mount);
+            copy.is_mounted = Some(order.should_mount && stuck.is_none() && record.opened_epoch == record.epoch);
+            copy.problem = stuck.copied().flatten().map(str::to_owned);
+            copy.cannot_mount = copy.problem.is_some();
+            copy.findings.unreachable.clear();
+            match self.unreachable {
+                Some((cut, port)) if cut == node => copy.port = port,
+                Some(_) => {
+                    (copy.findings.unreachable).extend(order.peers.keys().map(|id| (*id, "timed out".to_owned())))
+                }
+                None => {}
+            }
             let report = copy.report.get_or_insert_default();
             let header = &mut report.header;
             let image = ImageId(order.copy.0 ^ u64::from(self.emptied == Some(node)));

@@ -74,7 +74,7 @@ fn copies_go_to_different_zones() {
 }
 
 /// Returns a cluster whose database has an ordinary volume, and its node.
-fn with_ordinary_volume() -> (MirrorBench, WorkId) {
+pub(super) fn with_ordinary_volume() -> (MirrorBench, WorkId) {
     let mut cluster = MirrorBench::new(3);
     cluster.bench.send(compose(&[service("db", &["data"], "")]));
     let (node, users) = (cluster.hosts()[0], cluster.bench.live());
@@ -101,6 +101,24 @@ fn an_ordinary_volume_is_deleted_only_when_all_copies_have_its_files() {
     let standby = cluster.standby();
     cluster.power_off(node);
     assert_eq!(cluster.hosts(), [standby], "no claim holds it");
+}
+
+#[test]
+fn a_converted_volume_keeps_the_time_of_its_last_backup() {
+    let (mut cluster, _) = with_ordinary_volume();
+    let record = |cluster: &MirrorBench| {
+        cluster
+            .bench
+            .state
+            .find_volume("default", "data", None)
+            .unwrap()
+            .clone()
+    };
+    let (volumes, time_ns) = (vec![record(&cluster).key.clone()], 7 * SECOND);
+    cluster.run(WorkCommand::Volume(VolumeCommand::BackedUp { volumes, time_ns }));
+    cluster.run(compose(&[database()]));
+    let converted = record(&cluster);
+    assert_eq!((converted.is_mirrored(), converted.backup_ns), (true, Some(time_ns)));
 }
 
 #[test]

@@ -44,6 +44,11 @@ pub async fn list(context: &CommandContext, arguments: &ListArguments) -> Comman
             table(&volumes, arguments.all_namespaces).render(context.out.device())
         })?,
     }
+    for volume in volumes.iter().filter(|_| format == OutputFormat::Table) {
+        if let Some(problem) = volume.mirror.as_ref().and_then(|mirror| mirror.problem.as_ref()) {
+            context.out.warn(&printable(&format!("{}: {problem}", volume.name)));
+        }
+    }
     Ok(CommandExit::Done)
 }
 
@@ -63,6 +68,7 @@ fn condition(volume: &VolumeSummary) -> (&'static str, TextStyle) {
         VolumeCondition::Missing
         | VolumeCondition::NodeDown
         | VolumeCondition::NodeRemoved
+        | VolumeCondition::CannotMount
         | VolumeCondition::Unavailable => TextStyle::Bad,
     };
     (condition.name(), style)
@@ -156,7 +162,11 @@ fn details(volume: &VolumeSummary) -> String {
 
 fn mirror_fields(mirror: &MirrorSummary) -> Vec<(&'static str, String)> {
     let describe = |copy: &CopySummary| {
-        let role = if copy.is_writer { ", mounted" } else { "" };
+        let role = match (copy.is_writer, mirror.cannot_mount) {
+            (true, false) => ", mounted",
+            (true, true) => ", writer",
+            (false, _) => "",
+        };
         let problem = copy.problem.as_ref().map(|problem| format!(": {problem}"));
         let state = copy.state_text() + role + &problem.unwrap_or_default();
         ("copy", format!("{} on {}, {state}", copy.id, copy.node))
@@ -165,6 +175,7 @@ fn mirror_fields(mirror: &MirrorSummary) -> Vec<(&'static str, String)> {
     let mut fields = vec![("copies", copies)];
     fields.extend(mirror.copies.iter().map(describe));
     fields.extend(mirror.moving_to.clone().map(|node| ("moving to", node)));
+    fields.extend(mirror.move_failure.clone().map(|reason| ("failed move", reason)));
     fields.extend(mirror.problem.clone().map(|problem| ("problem", problem)));
     fields
 }
