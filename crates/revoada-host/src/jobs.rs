@@ -238,17 +238,21 @@ impl Subsystem for NodeJobs {
 
     /// The check has only a number, because every user may read it.
     fn health(&self, _now_ms: u64) -> Option<HealthCheck> {
-        let count = self.service.degraded_mirrors();
-        if count == 0 {
-            return Some(HealthCheck::warning("container-range", &self.service.range_conflict()?));
-        }
-        Some(HealthCheck {
-            name: "volumes".to_owned(),
-            ok: false,
-            detail: format!(
+        let detail = match (self.service.unmountable_mirrors(), self.service.degraded_mirrors()) {
+            (0, 0) => return Some(HealthCheck::warning("container-range", &self.service.range_conflict()?)),
+            (0, count) => format!(
                 "{} too few copies in sync: `revoada volume list -A` shows the copies",
                 counted(count.into(), "mirrored volume has", "mirrored volumes have")
             ),
+            (count, _) => format!(
+                "{} cannot be mounted: `revoada volume list -A` shows why",
+                counted(count.into(), "mirrored volume", "mirrored volumes")
+            ),
+        };
+        Some(HealthCheck {
+            name: "volumes".to_owned(),
+            ok: false,
+            detail,
         })
     }
 

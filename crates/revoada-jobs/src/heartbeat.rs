@@ -34,6 +34,8 @@ pub struct AgentLink {
     pub is_leader_upgraded: AtomicBool,
     /// The number of mirrored volumes that lack copies, by the last answer.
     pub degraded_mirrors: AtomicU32,
+    /// The number of those that cannot be mounted.
+    pub unmountable_mirrors: AtomicU32,
 }
 
 impl AgentLink {
@@ -74,6 +76,7 @@ impl AgentLink {
             let (pause, leader) = (reporter.answered(to, heartbeat, &answer), reporter.leader());
             self.agent.note_stored_volumes(reporter.stored_volumes());
             (self.degraded_mirrors).store(answer.degraded_mirrors.unwrap_or(0), Ordering::Relaxed);
+            (self.unmountable_mirrors).store(answer.unmountable_mirrors.unwrap_or(0), Ordering::Relaxed);
             self.leader
                 .send_if_modified(|last| std::mem::replace(last, leader) != leader);
             if let Some(pause) = pause {

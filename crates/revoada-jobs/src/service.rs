@@ -96,6 +96,7 @@ impl JobsService {
                 wants_lease: Notify::new(),
                 is_leader_upgraded: false.into(),
                 degraded_mirrors: 0.into(),
+                unmountable_mirrors: 0.into(),
             },
             settings: leader.map(Arc::new),
             term: watch::Sender::new(None),
@@ -144,6 +145,14 @@ impl JobsService {
         match self.leading() {
             Some(leader) => leader.cluster().states().borrow().degraded_mirrors(),
             None => self.0.link.degraded_mirrors.load(std::sync::atomic::Ordering::Relaxed),
+        }
+    }
+
+    /// Returns the number of mirrored volumes that their writers cannot mount.
+    pub fn unmountable_mirrors(&self) -> u32 {
+        match self.leading() {
+            Some(leader) => leader.cluster().states().borrow().unmountable_mirrors(),
+            None => (self.0.link.unmountable_mirrors).load(std::sync::atomic::Ordering::Relaxed),
         }
     }
 

@@ -50,6 +50,9 @@ pub struct HeartbeatAnswer {
     /// The number of mirrored volumes that lack copies in sync; none if there is none, and for an untrusted node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub degraded_mirrors: Option<u32>,
+    /// The same for those that their writers cannot mount.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unmountable_mirrors: Option<u32>,
 }
 
 /// The node that has sent a heartbeat, as the cluster knows it.
@@ -132,6 +135,7 @@ pub async fn answer_heartbeat<L: HeartbeatLeader>(
         hold_ms: offer.timing.hold_ms(),
         takes_volumes: leader.state().records_volumes(),
         degraded_mirrors: None,
+        unmountable_mirrors: None,
     };
     if !is_registered && let Some(fingerprint) = fingerprint.or_else(|| Some(known?.fingerprint.clone())) {
         let command = WorkCommand::RegisterNode {
@@ -162,7 +166,9 @@ pub async fn answer_heartbeat<L: HeartbeatLeader>(
         leader.confirm_term().await?;
         answer.leased = leasable(&leader.state(), node);
     }
-    answer.degraded_mirrors = Some(leader.state().degraded_mirrors()).filter(|count| *count > 0 && sender.trusted);
+    let shown = |count: u32| (count > 0 && sender.trusted).then_some(count);
+    answer.degraded_mirrors = shown(leader.state().degraded_mirrors());
+    answer.unmountable_mirrors = shown(leader.state().unmountable_mirrors());
     Ok(answer)
 }
 

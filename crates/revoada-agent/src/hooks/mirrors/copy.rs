@@ -270,6 +270,7 @@ impl<'a> CopyKeeper<'a> {
             .change_local(self.id, |local| local.resyncs = percents.collect());
         self.node.change_reported(self.id, |reported| {
             reported.port = status.map_or(0, |status| status.port);
+            reported.is_mounted = Some(status.is_some_and(|status| status.is_mounted));
             reported.findings = status.map_or_else(WriterFindings::default, |status| WriterFindings {
                 copies_differ: status.report.differing_bytes.values().any(|bytes| *bytes > 0),
                 growth_awaits_start: status.growth_needs_remount,
