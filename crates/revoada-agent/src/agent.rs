@@ -38,7 +38,7 @@ use crate::supervisor::halt;
 use crate::supervisor::protocol::LeaseDeadlines;
 use crate::task::AllocationContext;
 use crate::usage::{self, NodeUsage};
-use crate::{cleanup, driver_detection, fingerprint, folders, network_view, signals, standby};
+use crate::{cleanup, driver_detection, fingerprint, folders, machine_checks, network_view, signals, standby};
 
 /// The first and the longest pause before the agent tries again to kill the tasks of a stray.
 const HALT_RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
@@ -106,6 +106,7 @@ impl NodeAgent {
             if let Some(capacity) = MirrorCapacity::measure(&own) {
                 capacity.describe(&mut machine);
             }
+            machine_checks::begin(&own, &mut machine);
             io::Result::Ok((
                 stored,
                 machine,
@@ -132,6 +133,7 @@ impl NodeAgent {
             assignment,
             network,
             fingerprint: watch::Sender::new(machine),
+            awaited_checks: Default::default(),
             states: watch::Sender::default(),
             runners: Mutex::default(),
             one_offs: Mutex::default(),
@@ -165,6 +167,10 @@ impl NodeAgent {
         agent.spawn(Box::pin(async move {
             let keep = shared.volumes.keep(shared.fingerprint.subscribe());
             shared.detached.run_until_cancelled(keep).await;
+        }));
+        let shared = Arc::clone(&agent.shared);
+        agent.spawn(Box::pin(async move {
+            shared.detached.run_until_cancelled(machine_checks::keep(&shared)).await;
         }));
         let shared = Arc::clone(&agent.shared);
         agent.spawn(Box::pin(async move {

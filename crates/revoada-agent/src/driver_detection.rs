@@ -5,14 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use revoada_net::task;
-use revoada_scheduler::NodeFingerprint;
+use revoada_scheduler::{MachineCheck, MachineCheckState, NodeFingerprint};
 use tokio::sync::oneshot;
 
 use crate::allocation::AgentShared;
+use crate::containers::EngineFingerprint;
 use crate::fingerprint::add_driver;
-use crate::folders;
 use crate::hooks::network::tun_detection;
 use crate::settings::AgentSettings;
+use crate::{folders, machine_checks};
 
 /// Time for which the start of an agent waits for the detection of its drivers, which then goes on beside it.
 pub(crate) const FIRST_WAIT_MAX: Duration = Duration::from_millis(250);
@@ -47,6 +48,42 @@ pub(crate) async fn check_tun(agent: &AgentShared) {
     let (name, value) = (NodeFingerprint::TUN.to_owned(), has_tun.to_string());
     let fingerprint = &agent.fingerprint;
     fingerprint.send_if_modified(|fingerprint| fingerprint.attributes.insert(name, value.clone()) != Some(value));
+    let check = match has_tun {
+        true => MachineCheck::new(
+            MachineCheck::TUN,
+            MachineCheckState::Passed,
+            "containers get addresses of their own",
+        ),
+        false => MachineCheck::failed(
+            MachineCheck::TUN,
+            "/dev/net/tun cannot be used, so containers reach services only over TCP, through a proxy",
+            "run `modprobe tun`, or give the node's container that device",
+        ),
+    };
+    machine_checks::publish(agent, &check);
+}
+
+fn engine_check(engine: &EngineFingerprint) -> MachineCheck {
+    let name = MachineCheck::ENGINE;
+    let attribute = |suffix: &str| {
+        engine
+            .attributes
+            .get(&format!("driver.docker.{suffix}"))
+            .cloned()
+            .unwrap_or_default()
+    };
+    match engine.drivers.get("docker") {
+        Some(health) if health.healthy => {
+            let detail = format!("{} {} answers", attribute("engine"), attribute("version"));
+            MachineCheck::new(name, MachineCheckState::Passed, detail)
+        }
+        Some(health) => MachineCheck::failed(
+            name,
+            &*health.description,
+            "start or repair the container engine, until `docker info` or `podman info` works for the node's user",
+        ),
+        None => MachineCheck::failed(name, "no container engine is installed", "install podman or Docker"),
+    }
 }
 
 /// Adds these drivers to an agent's fingerprint, and keeps that of the engine current. Drops `detected` after the
@@ -61,6 +98,7 @@ pub(crate) async fn run(agent: Arc<AgentShared>, detected: oneshot::Sender<()>) 
     };
     let check_engine = || async {
         let engine = Box::pin(agent.containers.fingerprint()).await;
+        let check = engine_check(&engine);
         check_tun(&agent).await;
         agent.fingerprint.send_if_modified(|fingerprint| {
             let before = fingerprint.clone();
@@ -71,13 +109,15 @@ pub(crate) async fn run(agent: Arc<AgentShared>, detected: oneshot::Sender<()>) 
             fingerprint.attributes.extend(engine.attributes);
             *fingerprint != before
         });
+        machine_checks::publish(&agent, &check);
     };
     let work = async {
         tokio::join!(isolation, check_engine());
         drop(detected);
         loop {
             let is_late = agent.containers.awaits_engine();
-            tokio::time::sleep(if is_late { LATE_ENGINE_INTERVAL } else { ENGINE_INTERVAL }).await;
+            let interval = if is_late { LATE_ENGINE_INTERVAL } else { ENGINE_INTERVAL };
+            agent.awaited_checks.pause(MachineCheck::ENGINE, interval).await;
             check_engine().await;
         }
     };

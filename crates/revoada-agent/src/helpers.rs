@@ -25,6 +25,7 @@ pub fn helper_main(arguments: &[OsString]) -> ExitCode {
             cgroups::reserve_for(revoada_mirror_engine::ENGINE_CGROUP);
             return revoada_mirror_engine::engine_main(rest);
         }
+        (Some("rules-trial"), []) => return network::rules_trial::main(),
         (Some("hosts"), []) => writeln!(io::stdout(), "{}", network::holder::describe()),
         (Some("detached"), [program, rest @ ..]) => {
             cgroups::leave_service();

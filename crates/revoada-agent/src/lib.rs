@@ -28,6 +28,7 @@ mod folders;
 mod helpers;
 mod hooks;
 mod ingress_network;
+mod machine_checks;
 mod machine_routes;
 mod network_view;
 mod node_ports;

@@ -30,11 +30,11 @@ use revoada_scheduler::{NodeFingerprint, TaskState, WorkId};
 use serde_json::{Map, Value, json};
 
 use self::request::{ClientAnswer, ClientQuery, ClientRefusal, json_answer, json_body};
-use crate::NodeAgent;
 use crate::checks::{CheckResult, CheckStatus};
 use crate::driver::RunningTask;
 use crate::duplex::{BodyDuplex, stream_of};
 use crate::task::AllocationContext;
+use crate::{NodeAgent, machine_checks};
 
 /// The agent, as the routes see it. The methods are those of [`NodeAgent`].
 #[async_trait]
@@ -104,6 +104,14 @@ impl NodeAgent {
         }
         if request.uri().path() == "/v1/client/resyncs" {
             return json_answer(&json!(self.shared().volumes.mirrors.resyncs()));
+        }
+        if request.uri().path() == "/v1/client/machine-checks" {
+            let query = ClientQuery::parse(request.uri().query().unwrap_or_default());
+            if query.text("repeat") == Some("true") {
+                machine_checks::repeat(self.shared());
+            }
+            let checks = machine_checks::report(self.shared(), query.text("await").unwrap_or_default());
+            return json_answer(&json!(checks.await));
         }
         if request.uri().path() == "/v1/client/image-volumes" {
             let answer = volume_data::of_images(self.clone(), request.into_body()).await;

@@ -24,6 +24,7 @@ mod job_changes;
 mod jobs;
 mod limits;
 mod listing;
+mod machine_checks;
 mod mirror_questions;
 mod mirrors;
 mod namespaces;

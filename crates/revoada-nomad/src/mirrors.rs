@@ -44,7 +44,9 @@ pub(crate) async fn place(call: &mut NomadCall, name: &str) -> NomadAnswer {
     let change = AuditedChange::of_cluster("move", &format!("Volume {}/{name} to {to}", volume.namespace));
     let needed = NomadPermission::on_volume(AccessVerb::Update, VOLUMES, &volume);
     call.authorize(change, needed).await?;
-    let to = Some(node_named(&*state_with_volumes(call).await?, &to)?.id);
+    let node = Arc::clone(node_named(&*state_with_volumes(call).await?, &to)?);
+    crate::machine_checks::confirm_destination(call, &node).await?;
+    let to = Some(node.id);
     execute(call, MirrorCommand::Move { volume, to }).await
 }
 

@@ -286,6 +286,7 @@ fn handler<'a>(
         (&Method::GET, ["acl", "token", "self"]) => Box::pin(acl::own_token(call)),
         (&Method::GET, ["revoada", "usage"]) => Box::pin(reports::usage::of_jobs(call)),
         (&Method::GET, ["revoada", "network"]) => Box::pin(crate::network::summary(call)),
+        (&Method::GET, ["revoada", "machine-checks"]) => Box::pin(crate::machine_checks::list(call)),
         (&Method::GET, ["revoada", "load"]) => Box::pin(reports::usage::of_nodes(call)),
         (&Method::GET, ["revoada", "volumes"]) => Box::pin(volumes::list(call)),
         (&Method::GET, ["revoada", "volume", name]) => Box::pin(volumes::inspect(call, name)),

@@ -126,6 +126,7 @@ pub(crate) async fn relocate(call: &mut NomadCall, name: &str) -> NomadAnswer {
     }
     let record = state.find_volume(&volume.namespace, name, call.query.get("node"))?;
     let volume = NamespacedName::new(&volume.namespace, &record.key.name);
+    crate::machine_checks::confirm_destination(call, node).await?;
     let command = TransferCommand::Move {
         volume: record.key.clone(),
         to: node.id,

@@ -28,6 +28,8 @@ pub(crate) struct AgentShared {
     pub network: watch::Sender<Arc<NetworkView>>,
     /// The description of its machine.
     pub fingerprint: watch::Sender<NodeFingerprint>,
+    /// The checks of its machine that a command waits for.
+    pub awaited_checks: crate::machine_checks::AwaitedChecks,
     /// The states of its allocations.
     pub states: watch::Sender<BTreeMap<WorkId, Arc<AllocationState>>>,
     /// Its drivers for containers.

@@ -27,6 +27,9 @@ mod tables;
 // In the gateway's process.
 pub(crate) mod lender;
 
+// In a process of its own.
+pub(crate) mod rules_trial;
+
 // In the node's process.
 mod forward;
 pub(crate) mod gateway;

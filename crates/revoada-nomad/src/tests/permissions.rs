@@ -29,7 +29,7 @@ async fn each_route_needs_its_role() {
         "GET jobs, GET job/web, GET job/web/versions, GET job/web/scale, GET job/web/allocations, GET allocations, \
          GET allocation/ID, GET evaluation/EVAL, GET evaluation/EVAL/allocations, GET deployments, GET services, \
          GET service/a, GET nodes, GET node/NODE, GET agent/self, GET metrics, GET namespace/default, GET event/stream, \
-         GET client/fs/logs/ID, GET client/stats, GET client/allocation/ID/stats, PUT validate/job",
+         GET revoada/machine-checks, GET client/fs/logs/ID, GET client/stats, GET client/allocation/ID/stats, PUT validate/job",
         "PUT jobs, PUT job/web/plan, PUT job/web/scale, PUT job/web/revert, PUT job/web/stable, PUT job/web/evaluate, \
          PUT job/web/dispatch, PUT job/web/periodic/force, PUT job/web/release-data, GET client/fs/cat/ID, \
          GET revoada/volume/a/export, PUT revoada/volume/a/import, PUT revoada/volume/a/move, PUT revoada/volume/a/cancel, \

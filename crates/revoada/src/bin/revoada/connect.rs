@@ -236,7 +236,7 @@ impl CommandContext {
     }
 
     /// The control socket of this machine's node, if there is one and DIR has no cluster of `up`.
-    fn machine_control(&self) -> Option<PathBuf> {
+    pub fn machine_control(&self) -> Option<PathBuf> {
         let folder = self.folder().ok()?;
         let machine = self.machine().ok()?;
         (!folder.record().exists() && machine.has_node()).then(|| machine.control())

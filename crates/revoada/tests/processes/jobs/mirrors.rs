@@ -376,7 +376,7 @@ async fn a_service_that_asks_for_two_copies_waits_for_the_second() {
 
 #[tokio::test]
 #[ignore = "long: cargo xtask test --long"]
-async fn a_mirrored_volume_is_backed_up_and_restored_with_both_copies() {
+async fn a_mirrored_volume_is_restored_from_backups_before_and_after_its_conversion() {
     if let Some(why) = missing(&["restic"], &["restic", "version"]) {
         return not_run("jobs::mirrors", &why);
     }
@@ -384,17 +384,37 @@ async fn a_mirrored_volume_is_backed_up_and_restored_with_both_copies() {
         return;
     }
     let shop = Shop::start().await;
-    shop.apply(COMPOSE).await;
-    let (writer, _) = shop.mirrored(0).await;
+    shop.apply(&COMPOSE.replace("x-revoada: { size: 64MiB, copies: 2 }", "{}"))
+        .await;
+    let writer = shop.rig.node_of(&shop.rig.runs(0, "shop", 1).await[0]);
     shop.writes(writer).await;
     let acked = shop.acked(writer);
 
     shop.runs(0, &["backup", "setup", "--repository", "repository", "--every", "off"])
         .await;
     shop.runs(0, &["backup", "now"]).await;
-    shop.rig.revoada(0, &["volume", "restore", "shop_db", "--yes"]);
+    shop.apply(COMPOSE).await;
+    shop.mirrored(0).await;
     shop.comes_to_say(0, &["logs", "job/shop"], "start 2").await;
-    let (next, _) = shop.mirrored(0).await;
-    shop.writes(next).await;
-    assert!(shop.logged(next, "found").into_iter().max().unwrap() >= acked);
+    let details = shop.runs(0, &["volume", "inspect", "shop_db"]).await;
+    assert!(details.contains("in sync") && !details.contains("never"), "{details}");
+
+    // The first backup is of the ordinary volume, after one start. The second is of the mirrored one, after two.
+    for start in ["start 2", "start 3"] {
+        let before = shop.starts();
+        shop.rig.revoada(0, &["volume", "restore", "shop_db", "--yes"]);
+        let (next, _) = shop.mirrored(0).await;
+        until("the service has started again", 3 * PATIENCE, async || {
+            (shop.starts() > before).then_some(()).ok_or_else(String::new)
+        })
+        .await;
+        shop.writes(next).await;
+        let log = shop.comes_to_say(0, &["logs", "job/shop"], start).await;
+        let found = log.rsplit(&format!("{start} found ")).next().unwrap();
+        assert!(
+            found.split(' ').next().unwrap().parse::<u64>().unwrap() >= acked,
+            "{log}"
+        );
+        shop.runs(0, &["backup", "now"]).await;
+    }
 }

@@ -3,6 +3,7 @@
 mod containers;
 mod daily;
 mod deploy;
+mod doctor;
 mod drains;
 mod exclusive;
 mod files;

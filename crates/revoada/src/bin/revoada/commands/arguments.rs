@@ -175,6 +175,8 @@ Examples:
 
 A problem of an application is a warning, and does not change the exit code.")]
     Health,
+    /// Shows what each machine can do, and how to repair the rest
+    Doctor(commands::doctor::DoctorArguments),
     /// Shows role changes, or the recent versions of a resource
     History(commands::history::HistoryArguments),
     /// Shows failures of nodes, crashes, failing checks and deployments
@@ -314,6 +316,7 @@ impl CliCommand {
             | Self::Token(_)
             | Self::User(_)
             | Self::Can(_)
+            | Self::Doctor(_)
             | Self::Drill(_)
             | Self::Bench(_)
             | Self::Simulate(_) => true,

@@ -268,6 +268,8 @@ async fn create(context: &CommandContext, arguments: &InitArguments) -> CommandO
     if let Some(programs) = programs {
         setup::store(context, &folders, name, programs).await?;
     }
+    let api = cluster_file.declaration().face().kind();
+    super::doctor::own_machine::warn_of_failures(context, &folders, name, api).await;
     let cluster = cluster_file.declaration().name();
     note_reboots(&folders, boots);
     let value = json!({"cluster": cluster, "digest": cluster_file.digest(), "node": name, "listen": config.listen});

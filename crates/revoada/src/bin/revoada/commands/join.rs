@@ -19,6 +19,7 @@ use revoada_net::durable_file::FileReaders;
 use revoada_net::random::random_bytes;
 use serde_json::json;
 
+use super::doctor::own_machine::warn_of_failures;
 use super::init::{MachineArguments, NODE_PORT, move_listener, note_reboots};
 use super::kubernetes::setup;
 use crate::connect::CommandContext;
@@ -183,6 +184,8 @@ pub async fn run(context: &CommandContext, arguments: &JoinArguments) -> Command
     {
         setup::receive(context, &folders, &joined.name).await;
     }
+    let api = cluster_of(joined.genesis.as_bytes())?.declaration().face().kind();
+    warn_of_failures(context, &folders, &joined.name, api).await;
     print_result(context, &folders, &cluster, &joined.name)
 }
 
@@ -427,6 +430,7 @@ async fn resume(
         ));
     }
     let cluster = read_cluster(config)?;
+    warn_of_failures(context, folders, &config.name, cluster.declaration().face().kind()).await;
     print_result(context, folders, cluster.declaration().name(), &config.name).map(Some)
 }
 

@@ -20,6 +20,7 @@ pub mod declare;
 pub mod delete;
 mod departure;
 pub mod deploy;
+pub mod doctor;
 pub mod down;
 pub mod drain;
 pub mod drill;
@@ -127,6 +128,7 @@ pub async fn run(context: &CommandContext, command: CliCommand) -> CommandOutcom
         CliCommand::Ps(arguments) => Box::pin(async move { ps::run(context, &arguments).await }),
         CliCommand::Status => Box::pin(status::run(context)),
         CliCommand::Health => Box::pin(health::run(context)),
+        CliCommand::Doctor(arguments) => Box::pin(async move { doctor::run(context, &arguments).await }),
         CliCommand::History(arguments) => Box::pin(history::run(context, arguments)),
         CliCommand::Events(arguments) => Box::pin(async move { events::run(context, &arguments).await }),
         CliCommand::Login(arguments) => Box::pin(login::run(context, arguments)),

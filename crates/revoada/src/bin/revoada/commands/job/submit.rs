@@ -10,7 +10,7 @@ use revoada::client::nomad_answers::{
 };
 use revoada_core::error::ErrorKind;
 use revoada_jobspec::compose::secrets_path;
-use revoada_scheduler::{META_GROUP_NAMES, StringMap};
+use revoada_scheduler::{META_GROUP_NAMES, META_MIRRORS, StringMap};
 use revoada_store::ApplyAction;
 use serde::de::IgnoredAny;
 use serde_json::{Map, Value, json};
@@ -52,6 +52,10 @@ pub async fn submit(
     };
     let replaces_other = former.as_ref().is_some_and(|job| !is_compose(job));
     let scaled_down = former.map(|former| scaled_down(&former, prepared)).unwrap_or_default();
+    let mut groups = prepared.job["TaskGroups"].as_array().into_iter().flatten();
+    if groups.any(|group| group["Meta"].get(META_MIRRORS).is_some()) {
+        Box::pin(crate::commands::doctor::waiting::for_trial_volumes(context, None)).await;
+    }
     let (answer, action) = match dry_run {
         true => plan(context, prepared, if_revision).await?,
         false => register(context, prepared, if_revision).await?,

@@ -13,6 +13,7 @@ use revoada_scheduler::{CopyCondition, MirrorSummary, VolumeSummary, WorkId, par
 use serde_json::{Value, json};
 
 use super::{NamedVolume, call, read};
+use crate::commands::doctor::waiting::for_trial_volumes;
 use crate::commands::interruption::Interruption;
 use crate::connect::CommandContext;
 use crate::failure::CliError;
@@ -141,8 +142,9 @@ pub async fn recover(context: &CommandContext, arguments: &RecoverArguments) -> 
     context.out.value(&fields, || printable(&sentence) + "\n")
 }
 
-/// Moves a volume to a node, which gets a copy first if it has none.
+/// Moves a volume to a node, which gets a copy first if it has none, and returns when it is mounted there.
 pub async fn relocate(context: &CommandContext, volume: &NamedVolume, to: &str) -> Result<(), CliError> {
+    for_trial_volumes(context, Some(to)).await;
     let mut interruption = Interruption::listen_except_hangup()?;
     call(context, &change(volume, "place").with("to", to)).await?;
     // Its node changes.
@@ -152,7 +154,6 @@ pub async fn relocate(context: &CommandContext, volume: &NamedVolume, to: &str) 
     };
     let moved = async {
         let (mut mirror, mut shown) = (require(context, volume).await?, String::new());
-        let destination = mirror.moving_to.clone();
         while mirror.moving_to.is_some() {
             let text = copies_text(&mirror);
             if !context.out.is_json() && std::mem::replace(&mut shown, text.clone()) != text {
@@ -160,18 +161,7 @@ pub async fn relocate(context: &CommandContext, volume: &NamedVolume, to: &str) 
             }
             mirror = next_poll(async || require(context, volume).await).await?;
         }
-        let writer = mirror
-            .copies
-            .into_iter()
-            .find(|copy| copy.is_writer)
-            .unwrap_or_default();
-        match destination.is_none_or(|destination| destination == writer.node) {
-            true => Ok(writer.node),
-            false => {
-                let message = format!("the move was cancelled or has failed; the volume is on {}", writer.node);
-                Err(CliError::new(ErrorKind::Unavailable, message).exit(1))
-            }
-        }
+        outcome_of_move(mirror, to)
     };
     let node = tokio::select! {
         node = moved => node?,
@@ -184,6 +174,23 @@ pub async fn relocate(context: &CommandContext, volume: &NamedVolume, to: &str) 
     let fields = json!({"name": volume.name, "namespace": volume.namespace, "node": node});
     let text = || format!("moved {:?} to {}\n", volume.name, printable(&node));
     context.out.value(&fields, text)
+}
+
+/// Returns the name of the node `to`, if a move that has ended has left the volume there.
+fn outcome_of_move(mirror: MirrorSummary, to: &str) -> Result<String, CliError> {
+    let writer = mirror
+        .copies
+        .into_iter()
+        .find(|copy| copy.is_writer)
+        .unwrap_or_default();
+    let is_there = writer.node == to || writer.node_id.short() == to || to.parse() == Ok(writer.node_id);
+    let outcome = match (mirror.move_failure, mirror.problem.filter(|_| mirror.cannot_mount)) {
+        (Some(reason), _) | (None, Some(reason)) => format!("the move has failed: {reason}"),
+        (None, None) if is_there => return Ok(writer.node),
+        (None, None) => "the move was cancelled or has failed".to_owned(),
+    };
+    let message = printable(&format!("{outcome}; the volume is on {}", writer.node));
+    Err(CliError::new(ErrorKind::Unavailable, message).exit(1))
 }
 
 pub async fn cancel_move(context: &CommandContext, volume: &NamedVolume) -> Result<(), CliError> {
@@ -202,5 +209,36 @@ pub async fn accept_removal(client: &Client, node: &str) -> Result<(), ClientErr
         // The node has run no jobs, or the cluster has no mirrored volumes yet.
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Unsupported) => Ok(()),
         answer => answer.map(drop),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use revoada_scheduler::CopySummary;
+
+    use super::*;
+
+    #[test]
+    fn a_move_succeeds_only_on_its_destination_and_without_a_failure() {
+        let outcome = |to: &str, move_failure: Option<&str>| {
+            let writer = CopySummary {
+                node: "a".to_owned(),
+                is_writer: true,
+                ..CopySummary::default()
+            };
+            let mirror = MirrorSummary {
+                copies: vec![writer],
+                move_failure: move_failure.map(str::to_owned),
+                ..MirrorSummary::default()
+            };
+            outcome_of_move(mirror, to).map_err(|error| error.failure.message)
+        };
+        assert_eq!(outcome("a", None).unwrap(), "a");
+        assert!(outcome("b", None).unwrap_err().ends_with("the volume is on a"));
+        assert!(
+            outcome("a", Some("a is down"))
+                .unwrap_err()
+                .contains("failed: a is down")
+        );
     }
 }
