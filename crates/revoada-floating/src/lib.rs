@@ -23,6 +23,7 @@ mod node;
 )]
 mod packet_socket;
 mod plan;
+mod ports;
 mod protocol;
 mod settings;
 mod survey;
@@ -33,5 +34,6 @@ pub use keeper::{KEEPER_COMMAND, keeper_main};
 pub use keeper_link::{KeeperCommand, end_keeper};
 pub use node::{FLOATING_FOLDER, FloatingAssignment, FloatingNode, FloatingReport, FloatingRole, known_address};
 pub use plan::{FloatingCandidate, SILENCE_MIN, choose_owner};
+pub use ports::{ClosedPortCount, PortVerdict};
 pub use settings::{FloatingSettings, FloatingStatus, InvalidFloatingSettings};
 pub use survey::{FloatingObstacle, admit, is_in_subnet_of, survey_new_address};

@@ -14,6 +14,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::ingress_probe::ProbeOutcome;
 use crate::keeper_link::{ask, end_keeper};
+use crate::ports::PortVerdict;
 use crate::protocol::{KeeperOrder, KeeperReport, KeeperRequest, LeaderVerdict, VERSION};
 use crate::survey::survey;
 use crate::{FloatingObstacle, FloatingSettings, IngressEndpoint, KeeperCommand, takeover};
@@ -64,6 +65,9 @@ pub struct FloatingReport {
     pub obstacle: Option<FloatingObstacle>,
     /// The hardware address of another machine that claims the address.
     pub rival: Option<String>,
+    /// The state of its ports. A node of version 0.8.0 reports none, and counts as open.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ports: Option<PortVerdict>,
 }
 
 /// The last assignment, for a node that starts without a leader.

@@ -1,9 +1,11 @@
 //! The leader's choice of the owner. It does no I/O and reads no clock.
 //!
-//! A move resets the open connections, so the address stays where it is until its owner cannot serve or is leaving, or until
-//! a service needs it elsewhere.
+//! A move resets the open connections, so the address stays where it is until its owner cannot serve or is leaving, until
+//! a service needs it elsewhere, or until another node has fewer closed ports.
 
 use std::time::Duration;
+
+use crate::ports::ClosedPortCount;
 
 /// The silence of a node toward the leader from which it counts as down, if gossip agrees.
 pub const SILENCE_MIN: Duration = Duration::from_millis(500);
@@ -28,6 +30,8 @@ pub struct FloatingCandidate<N> {
     pub is_leaving: bool,
     /// Some services answer at the address only while it is on such a node.
     pub is_preferred: bool,
+    /// The ports of its ingress that a firewall closes.
+    pub closed_ports: ClosedPortCount,
 }
 
 impl<N> FloatingCandidate<N> {
@@ -58,6 +62,10 @@ pub fn choose_owner<'a, N: PartialEq>(
     let present = candidates.iter().find(|candidate| Some(&candidate.node) == owner);
     let working = present.filter(|present| !present.has_failed(address_answers));
     let able = || candidates.iter().filter(|candidate| candidate.can_take_over());
+    // Only the nodes with the fewest closed ports compete, so closed ports never leave the address without an owner.
+    let fewest = able().chain(working).map(|candidate| candidate.closed_ports).min();
+    let is_open = |candidate: &&FloatingCandidate<N>| Some(candidate.closed_ports) == fewest;
+    let (working, able) = (working.filter(is_open), || able().filter(is_open));
     let is_best = |candidate: &&FloatingCandidate<N>| candidate.is_preferred && !candidate.is_leaving;
     let chosen = working
         .filter(is_best)
@@ -95,6 +103,7 @@ mod tests {
                 is_able: Some(true),
                 is_leaving: false,
                 is_preferred: false,
+                closed_ports: ClosedPortCount::default(),
             };
             change(&mut candidate);
             candidate
@@ -139,6 +148,21 @@ mod tests {
         assert_eq!(choice('a', [FINE, FINE, preferred], None), 'c');
         assert_eq!(choice('c', [preferred, FINE, preferred], None), 'c');
         assert_eq!(choice('b', [FINE, FINE, preferred_but_unable], None), 'b');
+    }
+
+    #[test]
+    fn the_address_prefers_open_ports_but_never_goes_without_an_owner_for_them() {
+        let closed: Change = |node| node.closed_ports.web = 2;
+        let half_closed: Change = |node| node.closed_ports.web = 1;
+        let only_forwarded: Change = |node| node.closed_ports.forwarded = 5;
+        assert_eq!(choice('a', [closed, closed, FINE], None), 'c');
+        assert_eq!(choice('a', [DOWN, closed, FINE], Some(false)), 'c');
+        assert_eq!(choice('a', [closed, half_closed, only_forwarded], None), 'c');
+        assert_eq!(choice('a', [LEAVING, closed, closed], None), 'a');
+        assert_eq!(choice('b', [closed, closed, closed], None), 'b');
+        assert_eq!(choice('b', [UNABLE, closed, SILENT], None), 'b');
+        assert_eq!(choice('a', [DOWN, closed, UNABLE], Some(false)), 'b');
+        assert_eq!(choice('x', [closed, closed, closed], None), 'a');
     }
 
     #[test]
