@@ -12,6 +12,15 @@ impl Client {
         self.json(self.read("/v1/ingress")).await
     }
 
+    /// As [`Self::ingress_status`], after the nodes have probed each other's ports. That takes seconds if one is closed.
+    pub async fn probed_ingress_status<T: DeserializeOwned>(&self) -> Result<T, ClientError> {
+        self.json(OutgoingRequest {
+            timeout: self.options().long_answer_timeout,
+            ..self.read("/v1/ingress?probe=true")
+        })
+        .await
+    }
+
     /// Runs an operation of `/v1/ingress`, such as `enable`. Each may be repeated.
     pub async fn ingress_operation<T: DeserializeOwned>(
         &self,

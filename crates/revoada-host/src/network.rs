@@ -2,10 +2,13 @@
 
 use std::sync::Arc;
 
+use async_trait::async_trait;
+use revoada_attest::NodeId;
 use revoada_core::FeatureLevel;
 use revoada_core::declaration::FaceSpec;
+use revoada_ingress::FirewallWatch;
 use revoada_mesh::addresses::OwnAddress;
-use revoada_network::{FOLDER_NAME, NetworkSettings, NodeNetwork, SwitchHandle, SwitchSettings, peer_id};
+use revoada_network::{FOLDER_NAME, NetworkSettings, NodeNetwork, PortChecks, SwitchHandle, SwitchSettings, peer_id};
 use revoada_node::SubsystemContext;
 use revoada_rpc::{NodeRoster, NodeRpc};
 
@@ -15,6 +18,20 @@ use crate::host_context::HostContext;
 
 /// The level from which every node has a switch.
 const NETWORK_LEVEL: FeatureLevel = FeatureLevel::up_to(7);
+
+/// Connects `network check` to the probes of ports, since neither crate depends on the other.
+pub(crate) struct FirewallChecks(pub FirewallWatch);
+
+#[async_trait]
+impl PortChecks for FirewallChecks {
+    async fn closed_ports(&self, node: NodeId) -> Vec<String> {
+        self.0.check(node).await
+    }
+
+    async fn runs_behind_closed_port(&self, node: NodeId) -> bool {
+        self.0.runs_behind_closed_port(node).await
+    }
+}
 
 /// Starts the network of a trusted node, and leaves its switch for the agent; none unless the node runs jobs.
 pub(crate) async fn start(

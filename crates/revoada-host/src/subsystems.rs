@@ -45,7 +45,7 @@ pub(crate) async fn start(
         tracing::warn!("{why}");
     }
     #[cfg(feature = "jobs")]
-    list.add_if(crate::network::start(node, host).await?);
+    let network = list.add_if(crate::network::start(node, host).await?);
     #[cfg(feature = "jobs")]
     let jobs = list.add_if(crate::jobs::NodeJobs::start(node, host).await?);
     #[cfg(feature = "jobs")]
@@ -54,6 +54,10 @@ pub(crate) async fn start(
     if let Some(ingress) = &ingress {
         list.add(ingress.certificates());
         list.add(ingress.floating_address());
+        list.add(ingress.firewall());
+        if let Some(network) = network {
+            network.check_ports_with(crate::network::FirewallChecks(ingress.firewall()));
+        }
     }
     #[cfg(feature = "backup")]
     list.add(backups(node, host, content.as_deref(), jobs.as_deref()));

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use axum::body::Body;
-use axum::extract::{Extension, Path, Request, State};
+use axum::extract::{Extension, Path, Query, Request, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
@@ -19,6 +19,7 @@ use revoada_net::http_body::read_within;
 use revoada_rpc::{AskingNode, RpcHandler, RpcLane};
 use revoada_scheduler::WorkId;
 use revoada_store::access::AuthenticatedCaller;
+use serde::Deserialize;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::failure::IngressFailure;
@@ -53,12 +54,23 @@ async fn operate(
         .await
 }
 
+#[derive(Deserialize)]
+struct StatusParameters {
+    /// The nodes probe each other's ports first.
+    #[serde(default)]
+    probe: bool,
+}
+
 async fn status(
     State(node): State<Arc<IngressNode>>,
     Extension(caller): Extension<AuthenticatedCaller>,
+    Query(parameters): Query<StatusParameters>,
 ) -> Result<Json<IngressStatus>, IngressFailure> {
     if !node.is_upgraded() {
         return Ok(Json(IngressStatus::default()));
+    }
+    if parameters.probe {
+        Box::pin(node.firewall.test_all()).await;
     }
     let from_leader = async {
         let answer = node

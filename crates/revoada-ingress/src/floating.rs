@@ -36,6 +36,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::term::FloatingTerm;
 use crate::demand::EdgeParts;
+use crate::firewall::FirewallWatch;
 use crate::node_calls;
 
 const NAME: &str = "floating-address";
@@ -66,6 +67,7 @@ pub struct FloatingAddress(Arc<FloatingMember>);
 
 struct FloatingMember {
     parts: EdgeParts,
+    firewall: FirewallWatch,
     rpc: NodeRpc,
     keyspace: Arc<dyn Keyspace>,
     consensus: Consensus,
@@ -81,7 +83,13 @@ struct FloatingMember {
 
 impl FloatingAddress {
     /// Makes it for the node with this name, and answers the calls of other nodes from now on. `program` is the path of revoada.
-    pub fn new(node: &SubsystemContext<'_>, parts: EdgeParts, name: String, program: PathBuf) -> Self {
+    pub fn new(
+        node: &SubsystemContext<'_>,
+        parts: EdgeParts,
+        firewall: FirewallWatch,
+        name: String,
+        program: PathBuf,
+    ) -> Self {
         let folder = node.folder.join(FLOATING_FOLDER);
         // `task detached` leaves the node's systemd service, all of whose processes are killed when it restarts.
         let arguments = vec![
@@ -97,6 +105,7 @@ impl FloatingAddress {
         );
         let member = Arc::new(FloatingMember {
             parts,
+            firewall,
             rpc: node.rpc.clone(),
             keyspace: node.keyspace.clone(),
             consensus: node.member.consensus().clone(),
@@ -170,8 +179,14 @@ impl FloatingAddress {
     pub async fn until_settled(&self) {
         let committed = self.0.parts.demand.committed();
         let wanted = committed.and_then(|committed| Some((committed.floating.as_ref()?.address, true)));
-        let deadline = Instant::now() + CALL_TIMEOUT;
-        while self.status().map(|status| (status.address, status.is_held)) != wanted && Instant::now() < deadline {
+        let asked = Instant::now();
+        let is_settled = || {
+            let (committed, facts) = (self.0.parts.demand.committed(), self.0.node_facts());
+            let stays = |term: &FloatingTerm| term.is_settled(committed.as_deref(), &facts, asked, Instant::now());
+            let stays = self.0.term.lock().as_ref().is_none_or(stays);
+            stays && self.status().map(|status| (status.address, status.is_held)) == wanted
+        };
+        while !is_settled() && asked.elapsed() < CALL_TIMEOUT {
             sleep(leader::TICK).await;
         }
     }
@@ -199,7 +214,11 @@ impl FloatingMember {
             address,
             path: HEALTH_PATH.to_owned(),
         });
-        Some(local.follow(request.assignment, self.address.get().ip(), ingress).await)
+        let report = local.follow(request.assignment, self.address.get().ip(), ingress).await;
+        Some(FloatingReport {
+            ports: Some(self.firewall.verdict()),
+            ..report
+        })
     }
 
     async fn keep_keeper_running(&self) {

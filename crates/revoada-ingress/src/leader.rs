@@ -181,6 +181,7 @@ impl IngressNode {
 
     /// Describes the ingress on each node that should serve, with the problems that every user may read.
     pub(crate) fn node_statuses(&self, leader: &IngressLeader, state: &WorkState) -> Vec<IngressNodeStatus> {
+        let closed = self.firewall.closed_ingress_ports();
         let reports = leader.reports.borrow();
         let servers = state
             .all::<WorkNode>()
@@ -199,6 +200,7 @@ impl IngressNode {
                 address: node.fingerprint.address.parse().ok(),
                 serving: report.is_some_and(|report| report.is_running),
                 problems: problems.flatten().cloned().collect(),
+                closed_ports: closed.get(&node.id).cloned().unwrap_or_default(),
             }
         };
         let mut nodes: Vec<_> = servers.map(status).collect();

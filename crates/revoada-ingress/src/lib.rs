@@ -13,6 +13,7 @@ mod certificates;
 mod demand;
 mod endpoints;
 mod failure;
+mod firewall;
 mod floating;
 mod follower;
 mod kubernetes;
@@ -34,6 +35,7 @@ mod view;
 mod withdrawal;
 
 pub use certificates::IngressCertificates;
+pub use firewall::{FirewallWatch, is_own_address};
 pub use floating::FloatingAddress;
 pub use kubernetes::{KubernetesObjectMap, KubernetesTrafficOptions};
 pub use kubernetes_leader::{KubernetesApi, KubernetesWriteFailed};

@@ -10,6 +10,7 @@ use revoada_store::{Keyspace, StoreBackend};
 use tokio::sync::watch;
 
 use crate::certificates::IngressCertificates;
+use crate::firewall::FirewallWatch;
 use crate::floating::FloatingAddress;
 use crate::message::VersionedView;
 use crate::serving::IngressServing;
@@ -42,6 +43,7 @@ pub(crate) struct IngressNode {
     pub clock_ms: Arc<dyn Fn() -> u64 + Send + Sync>,
     pub serving: IngressServing,
     pub certificates: IngressCertificates,
+    pub firewall: FirewallWatch,
     pub floating: FloatingAddress,
     /// The leader's part, while this node leads.
     pub leading: LeaderSlot,

@@ -220,6 +220,7 @@ impl IngressNode {
             })
         });
         drop(timeout(SETTINGS_WAIT_MAX, followed).await);
+        self.firewall.test_all().await;
         self.floating.until_settled().await;
         Ok(self.status(leader, index).await)
     }

@@ -13,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::certificates::IngressCertificates;
 use crate::demand::EdgeParts;
+use crate::firewall::FirewallWatch;
 use crate::floating::FloatingAddress;
 use crate::kubernetes::KubernetesTrafficOptions;
 use crate::kubernetes_leader::KubernetesApi;
@@ -42,10 +43,13 @@ impl IngressService {
         };
         let has_kubernetes = node.cluster_file.declaration().face().kind() == FaceKind::Kubernetes;
         let resources = (!has_kubernetes).then(|| parts.resources.clone());
+        let (name, roster) = (parts.name.clone(), parts.roster.clone());
+        let firewall = FirewallWatch::new(node, name.clone(), roster, parts.jobs.clone(), serving.clone());
         let node = Arc::new(IngressNode {
             has_kubernetes,
             certificates: IngressCertificates::new(node, edge.clone(), resources),
-            floating: FloatingAddress::new(node, edge, parts.name.clone(), parts.program.clone()),
+            floating: FloatingAddress::new(node, edge, firewall.clone(), name, parts.program.clone()),
+            firewall,
             parts,
             rpc: node.rpc.clone(),
             keyspace: node.keyspace.clone(),
@@ -76,6 +80,11 @@ impl IngressService {
     /// Returns the subsystem of its floating address.
     pub fn floating_address(&self) -> FloatingAddress {
         self.0.floating.clone()
+    }
+
+    /// Returns the subsystem that probes the node's ports.
+    pub fn firewall(&self) -> FirewallWatch {
+        self.0.firewall.clone()
     }
 
     /// On the leader, serves the Ingresses and the LoadBalancer Services of Kubernetes. Call it again whenever it returns. The

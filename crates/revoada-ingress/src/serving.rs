@@ -87,6 +87,11 @@ impl IngressServing {
         });
     }
 
+    /// Returns the table that should be served.
+    pub(crate) fn table(&self) -> Option<Arc<ProxyTable>> {
+        self.0.wanted.borrow().table.clone()
+    }
+
     /// Replaces the certificates and the challenges, and waits until they are served.
     ///
     /// # Errors

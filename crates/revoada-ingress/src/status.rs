@@ -6,6 +6,8 @@ use revoada_certificates::CertificatesStatus;
 use revoada_floating::FloatingStatus;
 use serde::{Deserialize, Serialize};
 
+use crate::firewall::describe_ingress_ports;
+
 /// The answer of `GET /v1/ingress`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -110,6 +112,17 @@ pub struct IngressNodeStatus {
     pub serving: bool,
     /// The reasons why it does not serve everything, such as a port that is taken.
     pub problems: Vec<String>,
+    /// The TCP ports on which its ingress listens, and that other nodes cannot connect to.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub closed_ports: Vec<u16>,
+}
+
+impl IngressNodeStatus {
+    /// Describes its closed ports and the remedy; none if it has none.
+    pub fn firewall_problem(&self) -> Option<String> {
+        let clause = || describe_ingress_ports(&self.closed_ports, "other nodes");
+        (!self.closed_ports.is_empty()).then(|| format!("{} {}", self.name, clause()))
+    }
 }
 
 /// What `ingress enable` would change.

@@ -1,13 +1,15 @@
 //! `revoada network check`: starts the switch of every node, and lets each pair exchange probes on every path.
 //!
 //! The probes take the way of the containers' packets, and are as large as the largest of them. One node of each pair sends
-//! them, because an answer tests the other direction.
+//! them, because an answer tests the other direction. Meanwhile the TCP ports of the ingress and of mirrored volumes are tested.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
+use async_trait::async_trait;
 use futures::StreamExt as _;
 use futures::stream;
+use revoada_attest::NodeId;
 use revoada_client::Failure;
 use revoada_client::network::{CheckedNode, CheckedPair, DroppedPackets, NetworkCheck, PacketPath};
 use revoada_core::error::{ErrorChain, ErrorKind};
@@ -26,6 +28,16 @@ const CALLS_MAX: usize = 128;
 /// The bytes that WireGuard, UDP and the IP header of each version add to a packet.
 const IPV4_OVERHEAD_BYTES: usize = 60;
 const IPV6_OVERHEAD_BYTES: usize = 80;
+
+/// The tests of the nodes' TCP ports, which another subsystem makes.
+#[async_trait]
+pub trait PortChecks: Send + Sync {
+    /// Returns the closed ports of a trusted node with their remedies, as clauses that follow its name.
+    async fn closed_ports(&self, node: NodeId) -> Vec<String>;
+
+    /// Returns true if a node sends heartbeats, although this one cannot connect to its port.
+    async fn runs_behind_closed_port(&self, node: NodeId) -> bool;
+}
 
 /// The answer to [`NetworkCall::Prepare`].
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -74,15 +86,20 @@ pub(crate) async fn probe(node: &NetworkSettings, peers: Vec<PeerId>) -> BTreeMa
 #[derive(Debug, Clone)]
 struct Member {
     id: PeerId,
+    key: NodeId,
+    is_trusted: bool,
     name: String,
     address: SocketAddr,
 }
 
 fn members(node: &NetworkSettings) -> Vec<Member> {
     let describe = |id| {
+        let standing = node.roster.standing(&id)?;
         Some(Member {
             id: peer_id(&id),
-            name: node.roster.standing(&id)?.name,
+            key: id,
+            is_trusted: standing.trusted,
+            name: standing.name,
             address: node.roster.address(&id)?,
         })
     };
@@ -92,7 +109,11 @@ fn members(node: &NetworkSettings) -> Vec<Member> {
 }
 
 /// Checks all pairs of nodes, or those with the node of this name.
-pub(crate) async fn run(node: &NetworkSettings, only: Option<&str>) -> Result<NetworkCheck, Failure> {
+pub(crate) async fn run(
+    node: &NetworkSettings,
+    ports: Option<&dyn PortChecks>,
+    only: Option<&str>,
+) -> Result<NetworkCheck, Failure> {
     if !(node.is_supported)() {
         let message = "containers get their network when the upgrade is complete: run `revoada upgrade finish`";
         return Err(Failure::invalid(message));
@@ -121,11 +142,11 @@ pub(crate) async fn run(node: &NetworkSettings, only: Option<&str>) -> Result<Ne
     let ready = prepared.iter().filter(|(_, answer)| is_ready(answer));
     let ready: Vec<Member> = ready.map(|(member, _)| member.clone()).collect();
     let probing = stream::iter(shares(&ready, only)).map(|(from, others)| probe_share(node, from, others));
-    let pairs: Vec<CheckedPair> = probing.buffered(CALLS_MAX).concat().await;
-    let nodes: Vec<CheckedNode> = prepared
-        .into_iter()
-        .map(|(member, answer)| judge_node(member, answer))
-        .collect();
+    let judging = stream::iter(prepared).map(|(member, answer)| check_node(ports, only, member, answer));
+    let (pairs, nodes): (Vec<CheckedPair>, Vec<CheckedNode>) = futures::join!(
+        probing.buffered(CALLS_MAX).concat(),
+        judging.buffered(CALLS_MAX).collect()
+    );
     Ok(NetworkCheck {
         ok: nodes.iter().all(|node| node.problems.is_empty()) && pairs.iter().all(|pair| pair.problem.is_none()),
         nodes,
@@ -160,6 +181,32 @@ async fn probe_share(node: &NetworkSettings, from: Member, others: Vec<Member>) 
         judge_pair(&from, to, &probed)
     };
     others.iter().map(judge).collect()
+}
+
+/// Judges a node, and tests its ports unless the check is `only` for another one.
+async fn check_node(
+    ports: Option<&dyn PortChecks>,
+    only: Option<&str>,
+    member: Member,
+    answer: Result<PreparedNode, CallError>,
+) -> CheckedNode {
+    let (key, has_answered) = (member.key, answer.is_ok());
+    let has_ports = member.is_trusted && only.is_none_or(|name| name == member.name);
+    let mut checked = judge_node(member, answer);
+    let Some(ports) = ports else {
+        return checked;
+    };
+    if has_answered && has_ports {
+        checked.problems.extend(ports.closed_ports(key).await);
+    } else if !has_answered && ports.runs_behind_closed_port(key).await {
+        checked.problems = vec![format!(
+            "runs and sends heartbeats, but does not answer at {}, and was not tested. That port is closed: open {} in its \
+             firewall, for TCP and UDP",
+            checked.address,
+            checked.address.port()
+        )];
+    }
+    checked
 }
 
 fn judge_node(member: Member, answer: Result<PreparedNode, CallError>) -> CheckedNode {
@@ -238,6 +285,8 @@ mod tests {
     fn member(number: u8) -> Member {
         Member {
             id: PeerId(number.into()),
+            key: NodeId::from_bytes([number; 32]),
+            is_trusted: true,
             name: format!("n{number}"),
             address: ([192, 0, 2, number], 7100).into(),
         }

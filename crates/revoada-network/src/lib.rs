@@ -18,6 +18,7 @@ mod problems;
 mod relay;
 mod service;
 
+pub use check::PortChecks;
 pub use node::{NetworkSettings, peer_id};
 pub use revoada_switch::{FOLDER_NAME, SwitchHandle, SwitchSettings};
 pub use service::NodeNetwork;

@@ -1,6 +1,6 @@
 //! The network as a subsystem of a node: its handlers, its route and its background work.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use async_trait::async_trait;
 use axum::extract::{Query, Request, State};
@@ -18,6 +18,7 @@ use serde::Deserialize;
 use tokio_util::sync::CancellationToken;
 
 use crate::calls::{self, CALL_PATH, CallError, Envelope, NetworkCall};
+use crate::check::PortChecks;
 use crate::node::NetworkSettings;
 use crate::problems::{self, ProblemBoard};
 use crate::relay::{DATAGRAMS_PATH, Relay};
@@ -30,6 +31,7 @@ struct SharedNetwork {
     node: Arc<NetworkSettings>,
     relay: Arc<Relay>,
     board: ProblemBoard,
+    ports: OnceLock<Box<dyn PortChecks>>,
     /// Locked during a check.
     checking: tokio::sync::Mutex<()>,
 }
@@ -42,6 +44,7 @@ impl NodeNetwork {
             relay: Relay::new(Arc::clone(&node)),
             node,
             board: ProblemBoard::default(),
+            ports: OnceLock::new(),
             checking: tokio::sync::Mutex::default(),
         });
         let network = Arc::clone(&shared);
@@ -51,6 +54,11 @@ impl NodeNetwork {
         };
         shared.node.rpc.route("/network/", Arc::new(handler));
         Self(shared)
+    }
+
+    /// Includes the nodes' TCP ports in `network check`. Only the first call counts.
+    pub fn check_ports_with(&self, ports: impl PortChecks + 'static) {
+        self.0.ports.get_or_init(|| Box::new(ports));
     }
 
     /// Returns the node's switch, for the agent.
@@ -96,7 +104,8 @@ struct CheckParameters {
 
 async fn check_network(State(network): State<Arc<SharedNetwork>>, Query(only): Query<CheckParameters>) -> Response {
     let _alone = network.checking.lock().await;
-    match Box::pin(check::run(&network.node, only.node.as_deref())).await {
+    let ports = network.ports.get().map(Box::as_ref);
+    match Box::pin(check::run(&network.node, ports, only.node.as_deref())).await {
         Ok(check) => Json(check).into_response(),
         Err(error) => (error.status(), Json(FailureBody { error })).into_response(),
     }

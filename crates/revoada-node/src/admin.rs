@@ -325,6 +325,7 @@ impl<R: Runtime> NodeAdmin<R> {
                             needed,
                             reaches_nobody,
                             has_roster: driver.declaration().topology_ref().has_roster(),
+                            closed_port: self.closed_port_of(&id),
                         },
                     )
                 }),

@@ -48,6 +48,11 @@ pub trait Subsystem: Send + Sync {
         None
     }
 
+    /// Returns the port of a node that sends heartbeats, if other nodes cannot connect to it.
+    fn closed_node_port(&self, _node: &NodeId) -> Option<u16> {
+        None
+    }
+
     /// Does its background work. When the node stops, `shutdown` is cancelled and this future is dropped. A panic ends
     /// the node's services.
     async fn run(&self, _shutdown: CancellationToken) {}

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use revoada_attest::NodeId;
 use revoada_floating::{
-    FloatingAssignment, FloatingCandidate, FloatingReport, FloatingRole, FloatingSettings, FloatingStatus, choose_owner,
+    ClosedPortCount, FloatingAssignment, FloatingCandidate, FloatingReport, FloatingRole, FloatingSettings,
+    FloatingStatus, PortVerdict, choose_owner,
 };
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -20,6 +21,8 @@ const DEPARTURE_VALID: Duration = Duration::from_secs(60);
 const UNHELD_WARNING: Duration = Duration::from_secs(5);
 /// The silence after which a node's report no longer counts for the status.
 const REPORT_SHOWN: Duration = Duration::from_secs(3);
+/// The time within which the tests of two nodes' ports count as simultaneous.
+const SAME_TEST: Duration = Duration::from_secs(2);
 
 /// The committed choice. It repeats what it needs of the ingress's state, so that a new leader can move the address before it has
 /// taken over the jobs.
@@ -89,6 +92,29 @@ impl FloatingTerm {
         report.is_some_and(|report| report.holds)
     }
 
+    /// Returns the closed ports of a node. A firewall is often switched on everywhere at once, so a node counts as better than
+    /// an owner that answers only if it was tested since the owner's ports were found closed.
+    fn closed_ports(&self, node: &NodeId, now: Instant) -> ClosedPortCount {
+        let verdict_of = |node: &NodeId| Some((self.reports.get(node)?.0.ports?, self.silence(node, now)));
+        let Some((own, silence)) = verdict_of(node) else {
+            return ClosedPortCount::default();
+        };
+        let of_owner = self.record.owner.and_then(|owner| verdict_of(&owner));
+        let is_newer = |(of_owner, owner_silence): &(PortVerdict, Duration)| {
+            let found = Duration::from_millis(of_owner.found_ms_ago) + *owner_silence;
+            let is_outdated = |tested_ms| Duration::from_millis(tested_ms) + silence > found + SAME_TEST;
+            *owner_silence < REPORT_SHOWN && own.tested_ms_ago.is_none_or(is_outdated)
+        };
+        let newer = of_owner.filter(is_newer);
+        newer.map_or(own.closed, |(of_owner, _)| of_owner.closed.max(own.closed))
+    }
+
+    /// Returns true if a node's ports are still to be tested, as after its start.
+    fn awaits_test(&self, node: &NodeId) -> bool {
+        let verdict = self.reports.get(node).and_then(|(report, _)| report.ports);
+        verdict.is_some_and(|verdict| verdict.tested_ms_ago.is_none())
+    }
+
     fn candidates(&self, nodes: &BTreeSet<NodeId>, facts: &NodeFacts, now: Instant) -> Vec<FloatingCandidate<NodeId>> {
         let candidates = nodes.iter().map(|node| FloatingCandidate {
             node: *node,
@@ -96,6 +122,7 @@ impl FloatingTerm {
             silence: self.silence(node, now),
             is_able: self.reports.get(node).map(|(report, _)| report.obstacle.is_none()),
             is_preferred: false,
+            closed_ports: self.closed_ports(node, now),
             is_leaving: facts.cordoned.contains(node) || self.leaving.get(node).is_some_and(|until| now < *until),
         });
         candidates.collect()
@@ -122,7 +149,9 @@ impl FloatingTerm {
             let mut candidates = self.candidates(&next.nodes, facts, now);
             let preferred = committed.map(|committed| &committed.preferred_holders);
             for candidate in &mut candidates {
-                candidate.is_preferred = preferred.is_some_and(|nodes| nodes.contains(&candidate.node));
+                // The address would have to move back if the test found closed ports.
+                let is_known = before.owner == Some(candidate.node) || !self.awaits_test(&candidate.node);
+                candidate.is_preferred = is_known && preferred.is_some_and(|nodes| nodes.contains(&candidate.node));
             }
             next.owner = choose_owner(before.owner.as_ref(), &candidates, self.address_answers).copied();
         }
@@ -132,6 +161,19 @@ impl FloatingTerm {
             next.epoch = before.epoch.max(seen) + 1;
         }
         next
+    }
+
+    /// Returns true if the owner, if there is one, has reported since `asked`, and keeps the address.
+    pub fn is_settled(
+        &self,
+        committed: Option<&CommittedIngress>,
+        facts: &NodeFacts,
+        asked: Instant,
+        now: Instant,
+    ) -> bool {
+        self.record.owner.is_none_or(|owner| {
+            self.silence(&owner, now) <= now - asked && self.next_record(committed, facts, now).owner == Some(owner)
+        })
     }
 
     /// Notes that a record is committed.
@@ -188,8 +230,11 @@ impl FloatingTerm {
         self.leaving.insert(node, now + DEPARTURE_VALID);
         let still_holds =
             self.reports.get(&node).is_some_and(|(report, _)| report.holds) && !facts.dead.contains(&node);
+        let closed_ports = self.closed_ports(&node, now);
         let may_succeed = |other: &FloatingCandidate<NodeId>| {
-            !other.is_leaving && (other.can_take_over() || other.is_able.is_none() && other.silence < REPORT_SHOWN)
+            !other.is_leaving
+                && other.closed_ports <= closed_ports
+                && (other.can_take_over() || other.is_able.is_none() && other.silence < REPORT_SHOWN)
         };
         let has_successor = self.candidates(&self.record.nodes, facts, now).iter().any(may_succeed);
         has_successor && (still_holds || self.record.owner == Some(node))
@@ -305,6 +350,53 @@ mod tests {
         // The last node has no successor to wait for.
         assert!(!term.prepare_departure(B, &facts, now));
         assert_eq!(decide(&mut term, &committed(), now), (Some(B), 3));
+    }
+
+    /// Has a node report this many closed ports, which its last test has found.
+    fn report_ports(term: &mut FloatingTerm, node: NodeId, web: usize, tested_ms_ago: Option<u64>, now: Instant) {
+        let assignment = term.assignment(&node, now).unwrap();
+        let ports = PortVerdict {
+            closed: ClosedPortCount { web, forwarded: 0 },
+            found_ms_ago: tested_ms_ago.unwrap_or_default(),
+            tested_ms_ago,
+        };
+        let report = FloatingReport {
+            epoch: assignment.epoch,
+            holds: term.record.owner == Some(node),
+            ports: Some(ports),
+            ..FloatingReport::default()
+        };
+        term.note_report(node, &assignment, report, now);
+    }
+
+    #[test]
+    fn the_address_leaves_closed_ports_only_for_a_node_that_was_tested_since() {
+        let now = Instant::now();
+        let mut term = held_by_a(now);
+        report_ports(&mut term, A, 2, Some(6_000), now);
+        for (web, tested_ms_ago, owner) in [(0, None, A), (0, Some(9_000), A), (2, Some(0), A), (0, Some(0), B)] {
+            report_ports(&mut term, B, web, tested_ms_ago, now);
+            assert_eq!(decide(&mut term, &committed(), now).0, Some(owner));
+        }
+        report_ports(&mut term, A, 0, Some(0), now);
+        assert_eq!(decide(&mut term, &committed(), now).0, Some(B));
+    }
+
+    #[test]
+    fn a_node_that_does_not_probe_counts_as_open() {
+        let now = Instant::now();
+        let mut term = held_by_a(now);
+        report_ports(&mut term, A, 1, Some(0), now);
+        assert_eq!(decide(&mut term, &committed(), now).0, Some(B));
+    }
+
+    #[test]
+    fn a_drain_does_not_wait_for_a_successor_with_closed_ports() {
+        let now = Instant::now();
+        let mut term = held_by_a(now);
+        report_ports(&mut term, B, 2, Some(0), now);
+        assert!(!term.prepare_departure(A, &NodeFacts::default(), now));
+        assert_eq!(decide(&mut term, &committed(), now).0, Some(A));
     }
 
     #[test]

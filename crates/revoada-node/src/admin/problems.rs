@@ -1,6 +1,6 @@
 //! Problems of single nodes: the time of their begin, and the remedy.
 
-use revoada_attest::TransitionKind;
+use revoada_attest::{NodeId, TransitionKind};
 use revoada_core::limits;
 use revoada_core::roles::{NodeRecord, QuarantinedBy};
 use revoada_core::timestamp::Timestamp;
@@ -19,6 +19,8 @@ pub(super) struct OutageContext {
     pub reaches_nobody: bool,
     /// Clients of etcd manage the members.
     pub has_roster: bool,
+    /// The node sends heartbeats, but no other one can connect to this port of it.
+    pub closed_port: Option<u16>,
 }
 
 /// Describes the outage of a node that is down since `since_ms`.
@@ -30,8 +32,17 @@ pub(super) fn outage(
         needed,
         reaches_nobody,
         has_roster,
+        closed_port,
     }: OutageContext,
 ) -> NodeOutage {
+    let since = Timestamp::from_ms(since_ms).rfc3339_millis();
+    if let Some(port) = closed_port {
+        let remedy = format!(
+            "it runs and sends heartbeats, but its TCP port {port} is closed to other nodes: open it in its firewall, for \
+             TCP and UDP"
+        );
+        return NodeOutage { since, remedy };
+    }
     let disk_free = facts.and_then(|facts| facts.disk_free_bytes);
     // `revoada up` and `revoada start` configure the nodes that they start in this way.
     let remedy = match facts.is_some_and(|facts| facts.by_operator && !facts.restarted_itself) {
@@ -70,13 +81,16 @@ pub(super) fn outage(
              lets another machine replace it"
         ),
     };
-    NodeOutage {
-        since: Timestamp::from_ms(since_ms).rfc3339_millis(),
-        remedy,
-    }
+    NodeOutage { since, remedy }
 }
 
 impl<R: Runtime> NodeAdmin<R> {
+    /// Returns the port of a node that runs behind a firewall.
+    pub(super) fn closed_port_of(&self, node: &NodeId) -> Option<u16> {
+        let subsystems = self.subsystems.running()?;
+        subsystems.iter().find_map(|subsystem| subsystem.closed_node_port(node))
+    }
+
     /// Describes the quarantine of a node, if there is one.
     pub(super) fn quarantine(&self, record: &NodeRecord) -> Option<NodeQuarantine> {
         let quarantine = record.quarantined.as_ref()?;

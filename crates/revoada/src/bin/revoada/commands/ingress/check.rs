@@ -8,7 +8,7 @@ use clap::Args;
 use futures::future::join_all;
 use revoada_core::error::ErrorKind;
 use revoada_core::text::enumerated;
-use revoada_ingress::{IngressStatus, RouteStatus};
+use revoada_ingress::{IngressNodeStatus, IngressStatus, RouteStatus, is_own_address};
 use serde::Serialize;
 use serde_json::json;
 use tokio::net::{TcpStream, lookup_host};
@@ -29,8 +29,8 @@ Examples:
   revoada ingress check shop.example.org
   revoada ingress check shop/web     all routes and ports of a service
 
-It looks the name up and connects from this machine. It exits with 1 if a test
-fails.")]
+It looks the name up and connects from this machine, and the nodes probe each
+other's ports. It exits with 1 if a test fails.")]
 pub struct CheckArguments {
     /// Host name or URL of a route, or JOB, or JOB/SERVICE
     #[arg(value_name = "NAME")]
@@ -144,11 +144,42 @@ async fn look_up(host: &str) -> BTreeSet<IpAddr> {
     found.into_iter().flatten().map(|address| address.ip()).collect()
 }
 
+/// Judges a port that has accepted a connection. A firewall lets its own machine pass.
+fn judge_accepted(address: SocketAddr, is_on_this_machine: bool) -> RouteCheck {
+    let accepts = format!("{address} accepts connections");
+    let unproven = format!("{accepts}, but it is on this machine, so that proves nothing about its firewall");
+    match is_on_this_machine {
+        false => CheckVerdict::Ok.on("ports", accepts),
+        true if address.ip().is_loopback() => CheckVerdict::Ok.on("ports", unproven),
+        true => CheckVerdict::Warning.on("ports", format!("{unproven}; run this check on another machine too")),
+    }
+}
+
+/// Judges the ports of a node that other nodes cannot connect to. They fail the check if clients need one of them now, and this
+/// machine cannot test it because the address is its own. Otherwise its own connections decide.
+fn judge_firewall(
+    status: &IngressStatus,
+    node: &IngressNodeStatus,
+    needed: &BTreeSet<u16>,
+    is_on_this_machine: impl Fn(IpAddr) -> bool,
+) -> Option<RouteCheck> {
+    let entrance = match &status.floating {
+        Some(floating) => (floating.node.as_ref() == Some(&node.name)).then_some(floating.address),
+        None => node.address,
+    };
+    let is_needed = node.closed_ports.iter().any(|port| needed.contains(port));
+    let verdict = match is_needed && entrance.is_some_and(is_on_this_machine) {
+        true => CheckVerdict::Failed,
+        false => CheckVerdict::Warning,
+    };
+    Some(verdict.on("ports", node.firewall_problem()?))
+}
+
 /// Connects to a port. The cluster's own addresses have to answer. Others may not, because many routers do not forward a
 /// connection from inside to their own public address.
 async fn probe(address: SocketAddr, is_own: bool) -> RouteCheck {
     let reason = match timeout(PROBE_TIME_MAX, TcpStream::connect(address)).await {
-        Ok(Ok(_)) => return CheckVerdict::Ok.on("ports", format!("{address} accepts connections")),
+        Ok(Ok(_)) => return judge_accepted(address, is_own_address(address.ip())),
         Ok(Err(error)) => error.kind().to_string(),
         Err(_) => "no answer".to_owned(),
     };
@@ -240,6 +271,8 @@ async fn check_all(status: &IngressStatus, routes: &[(&RouteStatus, Option<Strin
         .iter()
         .flat_map(|address| ports.iter().map(|port| SocketAddr::new(**address, *port)));
     checks.extend(join_all(targets.map(|address| probe(address, own.contains(&address.ip())))).await);
+    let of_firewall = |node| judge_firewall(status, node, &ports, is_own_address);
+    checks.extend(status.nodes.iter().filter_map(of_firewall));
     let is_served = status.nodes.iter().any(|node| node.serving && node.problems.is_empty());
     let of_nodes = if is_served {
         CheckVerdict::Warning
@@ -258,7 +291,8 @@ async fn check_all(status: &IngressStatus, routes: &[(&RouteStatus, Option<Strin
 }
 
 pub async fn run(context: &CommandContext, CheckArguments { name }: &CheckArguments) -> CommandOutcome {
-    let status = super::status_of_any(context).await?;
+    let probed = context.call(async |client| client.probed_ingress_status().await);
+    let status = super::if_supported(context, probed).await?;
     if !status.enabled {
         return Err(CliError::new(ErrorKind::NotFound, DISABLED).exit(1));
     }
@@ -300,7 +334,7 @@ pub async fn run(context: &CommandContext, CheckArguments { name }: &CheckArgume
 
 #[cfg(test)]
 mod tests {
-    use revoada_ingress::IngressNodeStatus;
+    use revoada_floating::FloatingStatus;
 
     use super::*;
 
@@ -334,6 +368,39 @@ mod tests {
         assert_eq!(hosts("x.b.test"), ["x.b.test"]);
         assert_eq!(hosts("shop/web"), ["a.test", ""]);
         assert_eq!(hosts("c.test"), [""; 0]);
+    }
+
+    #[test]
+    fn a_connection_to_this_machine_proves_nothing() {
+        let judged = |address: &str, is_here| {
+            let check = judge_accepted(address.parse().unwrap(), is_here);
+            (check.result, check.detail.contains("proves nothing"))
+        };
+        assert_eq!(judged("192.0.2.1:80", false), (CheckVerdict::Ok, false));
+        assert_eq!(judged("192.0.2.1:80", true), (CheckVerdict::Warning, true));
+        assert_eq!(judged("127.0.0.1:80", true), (CheckVerdict::Ok, true));
+    }
+
+    #[test]
+    fn a_closed_port_fails_the_check_on_the_machine_that_clients_need() {
+        let judged = |owner: Option<&str>, closed: &[u16], is_here: bool| {
+            let mut status = status();
+            (status.nodes[0].name, status.nodes[0].closed_ports) = ("a".to_owned(), closed.to_vec());
+            status.floating = owner.map(|owner| FloatingStatus {
+                address: [192, 0, 2, 100].into(),
+                node: Some(owner.to_owned()),
+                is_held: true,
+                epoch: 1,
+                problems: Vec::new(),
+            });
+            judge_firewall(&status, &status.nodes[0], &[80].into(), |_| is_here).map(|check| check.result)
+        };
+        assert_eq!(judged(None, &[], true), None);
+        assert_eq!(judged(None, &[80], true), Some(CheckVerdict::Failed));
+        assert_eq!(judged(Some("a"), &[80], true), Some(CheckVerdict::Failed));
+        assert_eq!(judged(Some("a"), &[80], false), Some(CheckVerdict::Warning));
+        assert_eq!(judged(Some("b"), &[80], true), Some(CheckVerdict::Warning));
+        assert_eq!(judged(Some("a"), &[8_080], true), Some(CheckVerdict::Warning));
     }
 
     #[test]

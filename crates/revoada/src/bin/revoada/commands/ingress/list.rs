@@ -1,6 +1,6 @@
 //! The table of routes.
 
-use revoada_ingress::{IngressStatus, RouteStatus};
+use revoada_ingress::{IngressNodeStatus, IngressStatus, RouteStatus};
 use revoada_scheduler::DEFAULT_NAMESPACE;
 
 use crate::connect::CommandContext;
@@ -79,6 +79,7 @@ pub fn describe(context: &CommandContext, status: &IngressStatus) -> String {
             .map(|problem| format!("{}: {}", problem.name, problem.message)),
     );
     lines.extend(problems_of_nodes(status));
+    lines.extend(status.nodes.iter().filter_map(IngressNodeStatus::firewall_problem));
     if status.stale {
         lines.push("no leader has answered, so this is the last known state; the nodes keep serving it".to_owned());
     }

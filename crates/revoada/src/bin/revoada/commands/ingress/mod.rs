@@ -79,10 +79,18 @@ pub async fn status(context: &CommandContext) -> Result<IngressStatus, CliError>
 
 /// The same for any cluster. One without jobs or Kubernetes, or of an older version, has no ingress.
 async fn status_of_any(context: &CommandContext) -> Result<IngressStatus, CliError> {
+    if_supported(context, status(context)).await
+}
+
+/// Reads the state with `read`, unless the cluster cannot have an ingress.
+async fn if_supported(
+    context: &CommandContext,
+    read: impl Future<Output = Result<IngressStatus, CliError>>,
+) -> Result<IngressStatus, CliError> {
     if !WorkRunners::of(context).await?.has_volumes_and_routes() {
         return Ok(IngressStatus::default());
     }
-    match status(context).await {
+    match read.await {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(IngressStatus::default()),
         read => read,
     }

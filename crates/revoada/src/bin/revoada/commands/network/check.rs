@@ -1,5 +1,8 @@
 //! `network check`: tests the paths of packets between the nodes, and also reports the result in its exit code.
 
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
 use clap::Args;
 use revoada::client::network::{CheckedPair, NetworkCheck, PacketPath};
 use revoada_core::error::ErrorKind;
@@ -21,8 +24,9 @@ Examples:
   revoada network check -o json       with each node's dropped packets
 
 Each pair of nodes exchanges encrypted packets of full size, over UDP and over
-the TLS link that replaces UDP where that is blocked. The check needs no running
-containers, and does not disturb those that run.
+the TLS link that replaces UDP where that is blocked. The nodes also connect to
+each other's TCP ports of the ingress and of mirrored volumes. The check needs
+no running containers, and does not disturb those that run.
 
 The exit code is 1 if anything is wrong, also if packets pass only over TLS.")]
 pub struct CheckArguments {
@@ -69,11 +73,20 @@ fn render(check: &NetworkCheck, is_wide: bool, device: OutputDevice) -> String {
             (problems.render(device) + "\n", paint(&verdict, TextStyle::Bad, device))
         }
     };
+    let remark = match is_one_machine(check) {
+        true => "all nodes are on one machine, so this proves nothing about its firewall\n",
+        false => "",
+    };
     format!(
-        "{pairs}{problems}{verdict}: {}, {} tested\n",
+        "{pairs}{problems}{remark}{verdict}: {}, {} tested\n",
         counted(check.nodes.len() as u64, "node", "nodes"),
         counted(check.pairs.len() as u64, "pair", "pairs")
     )
+}
+
+fn is_one_machine(check: &NetworkCheck) -> bool {
+    let addresses: BTreeSet<IpAddr> = check.nodes.iter().map(|node| node.address.ip()).collect();
+    addresses.len() == 1 || addresses.iter().all(IpAddr::is_loopback)
 }
 
 fn pairs_table(pairs: &[CheckedPair]) -> TextTable {

@@ -1,0 +1,82 @@
+//! The closed ports that nodes have reported, and the warning about them. It does no I/O and reads no clock.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use revoada_attest::NodeId;
+use revoada_core::text::counted;
+use tokio::time::Instant;
+
+use super::findings::{PortSet, describe};
+
+/// The time after which a report is forgotten. A node repeats it after each test.
+const MEMORY_TIME: Duration = Duration::from_secs(45);
+/// The most nodes that the warning names.
+const NAMED_MAX: usize = 3;
+
+/// The last report of each node that has closed ports, with its time.
+#[derive(Default)]
+pub(super) struct ClosedPortBoard(Mutex<BTreeMap<NodeId, (Instant, PortSet)>>);
+
+impl ClosedPortBoard {
+    pub fn note(&self, node: NodeId, closed: PortSet, now: Instant) {
+        match closed.is_empty() {
+            true => self.0.lock().remove(&node),
+            false => self.0.lock().insert(node, (now, closed)),
+        };
+    }
+
+    pub fn of(&self, node: &NodeId, now: Instant) -> Option<PortSet> {
+        let (at, closed) = self.0.lock().get(node).cloned()?;
+        (now - at < MEMORY_TIME).then_some(closed)
+    }
+
+    pub fn current(&self, now: Instant) -> Vec<(NodeId, PortSet)> {
+        let mut board = self.0.lock();
+        board.retain(|_, (at, _)| now - *at < MEMORY_TIME);
+        board
+            .iter()
+            .map(|(node, (_, closed))| (*node, closed.clone()))
+            .collect()
+    }
+}
+
+/// Describes the closed ports of the nodes with these names; none if there are none.
+pub(super) fn warning(nodes: BTreeMap<String, PortSet>) -> Option<String> {
+    let of_node =
+        |(name, closed): (&String, &PortSet)| format!("{name} {}", describe(closed, "other nodes").join("; it "));
+    let mut sentences = Vec::from_iter(nodes.iter().take(NAMED_MAX).map(of_node));
+    if nodes.len() > NAMED_MAX {
+        let more = counted((nodes.len() - NAMED_MAX) as u64, "more node has", "more nodes have");
+        sentences.push(format!("{more} closed ports"));
+    }
+    (!sentences.is_empty()).then(|| sentences.join("; "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::findings::tests::web;
+    use super::*;
+
+    #[test]
+    fn a_report_counts_until_it_is_withdrawn_or_no_longer_repeated() {
+        let (board, now) = (ClosedPortBoard::default(), Instant::now());
+        let [a, b] = [1, 2].map(|byte| NodeId::from_bytes([byte; 32]));
+        board.note(a, web(&[80]), now);
+        board.note(b, web(&[80]), now);
+        board.note(b, web(&[]), now);
+        assert_eq!(board.current(now), [(a, web(&[80]))]);
+        assert_eq!(board.of(&a, now + MEMORY_TIME), None);
+        assert_eq!(board.current(now + MEMORY_TIME), []);
+    }
+
+    #[test]
+    fn the_warning_names_a_few_nodes_and_counts_the_others() {
+        let of = |count| warning((1..=count).map(|number| (format!("n{number}"), web(&[80]))).collect());
+        assert_eq!(of(0), None);
+        let one = "n1 has the ingress's TCP port 80 closed to other nodes: open it in its firewall";
+        assert_eq!(of(1).unwrap(), one);
+        assert!(of(5).unwrap().ends_with("firewall; 2 more nodes have closed ports"));
+    }
+}
