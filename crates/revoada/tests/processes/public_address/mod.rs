@@ -1,6 +1,7 @@
 //! The certificates and the floating address of the ingress, on three servers in network namespaces.
 
 mod certificates;
+mod firewall;
 mod floating;
 #[path = "../../../../revoada-certificates/tests/acme/pebble.rs"]
 mod pebble;
