@@ -1,7 +1,8 @@
 //! The tutorial's application on three virtual machines that differ as users' machines do.
 //!
 //! Their clocks are slowed, so the cluster keeps its default timing. While a user writes entries, an operator restarts a
-//! node and Docker, makes a backup, and reboots the database's machine under each engine. Then that machine loses power.
+//! node and Docker, makes a backup, and reboots the database's machine under each engine. Then that machine runs out of
+//! memory, and loses power.
 
 use std::fs;
 use std::path::Path;
@@ -46,8 +47,11 @@ pub const SERVERS: [ServerKind; 3] = [
             packages: &["docker.io", "docker-cli", "iptables", "restic", "ufw"],
         },
         engine: "docker",
+        // The commands of docs/security.md, without the ports of the ingress.
         setup: "systemctl start docker
-            ufw allow 22,80,443,7100,7200,7400:7655/tcp; ufw allow 7100/udp; ufw --force enable",
+            ufw allow from 10.98.0.0/24 to any port 7100,7200,7400:7655 proto tcp
+            ufw allow from 10.98.0.0/24 to any port 7100 proto udp
+            ufw allow 22/tcp; ufw --force enable",
     },
     ServerKind {
         image: &MachineImage {
@@ -85,6 +89,19 @@ volumes:
   db:
     x-revoada: { size: 256MiB, copies: 3 }
 ";
+
+const NAMES_CLOSED_PORTS: &str =
+    r"until revoada network check 2>&1 | tr -s '\n ' ' ' | grep 'node-2 has .* 80 and 443 closed'; do sleep 2; done";
+
+/// Lets a program take all memory. The kernel has to kill that one, and neither the node nor the database's container.
+const MEMORY_HOG: &str = r#"
+node=$(systemctl show --property MainPID --value revoada)
+test "$(cat /proc/$node/oom_score_adj)" -lt 0
+test "$(cat /sys/fs/cgroup/revoada.slice/memory.min)" -gt 0
+for process in $(pgrep -x postgres); do test "$(cat /proc/$process/oom_score_adj)" -ge 0; done
+tail /dev/zero || :
+test "$(systemctl show --property MainPID --value revoada)" = "$node"
+"#;
 
 const DEPLOY: &str = "cd guestbook
 head -c 24 /dev/urandom | base64 | revoada secret set db-password
@@ -143,7 +160,9 @@ fn operate(wire: &Arc<Wire>, machines: &mut [VirtualMachine<'_>; 3]) -> Result<u
         first,
         &format!("revoada ingress enable --address {FLOATING_ADDRESS} --yes"),
     )?;
-    print!("{}", shell(first, "revoada network check")?);
+    shell(first, NAMES_CLOSED_PORTS)?;
+    shell(&machines[WITH_DOCKER], "ufw allow 80,443/tcp")?;
+    shell(first, "until revoada network check; do sleep 2; done")?;
     shell(first, DEPLOY)?;
     let writer = guestbook::start_writer(wire, first, PACE)?;
     let mut story = Story { machines, writer };
@@ -165,6 +184,13 @@ fn operate(wire: &Arc<Wire>, machines: &mut [VirtualMachine<'_>; 3]) -> Result<u
     })?;
     story.event("the machine with Docker reboots", |story| story.reboot(WITH_DOCKER))?;
     story.event("the machine with a watchdog reboots", |story| story.reboot(WITH_PODMAN))?;
+    story.event("a program takes all memory of the database's machine", |story| {
+        let before = story.database_life()?;
+        let number = servers::server_with_database(&story.machines[0])?;
+        shell(&story.machines[number], MEMORY_HOG)?;
+        ensure!(story.database_life()? == before, "the database has restarted");
+        Ok(())
+    })?;
     story.event("the database's machine loses power", |story| {
         let number = servers::server_with_database(&story.machines[0])?;
         story.machines[number].power_off()?;
