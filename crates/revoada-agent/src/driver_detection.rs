@@ -57,7 +57,7 @@ pub(crate) async fn check_tun(agent: &AgentShared) {
         false => MachineCheck::failed(
             MachineCheck::TUN,
             "/dev/net/tun cannot be used, so containers reach services only over TCP, through a proxy",
-            "run `modprobe tun`, or give the node's container that device",
+            "run `modprobe tun`, and let the node's user or its container open that device",
         ),
     };
     machine_checks::publish(agent, &check);
