@@ -24,7 +24,7 @@ pub(crate) enum TaskInterruption {
     EngineCommand,
     #[error("The holder of the container's network has ended")]
     Holder,
-    #[error("A mirrored volume of the container has to be mounted again")]
+    #[error("The container's mirrored volume has to be mounted again")]
     Mirror,
     #[error("The container engine, Docker, was stopped or restarted")]
     Docker,

@@ -281,7 +281,7 @@ impl SharedNetwork {
         }
         let name = identity::holder_name(&task.of);
         containers::create(engine, &command, &name, &task.of.allocation.ports, failed).await?;
-        let answered = tokio::time::timeout(QUESTION_TIME, async {
+        let describe = || async {
             let mut backoff = Backoff::new(Duration::from_millis(2), RETRY_TIME);
             loop {
                 match HolderRequest::Describe.send(&self.socket).await {
@@ -289,8 +289,14 @@ impl SharedNetwork {
                     Err(_) => backoff.wait().await,
                 }
             }
-        });
-        answered.await.map_err(|_| {
+        };
+        let mut answered = tokio::time::timeout(QUESTION_TIME, describe()).await;
+        // A holder that has not exited is only slow.
+        let question = ["container", "inspect", "--format={{.State.Running}}", &name];
+        if answered.is_err() && engine.ask(&question).await.is_ok_and(|runs| runs == "true") {
+            answered = tokio::time::timeout(CHANGE_TIME, describe()).await;
+        }
+        answered.map_err(|_| {
             recoverable(format!(
                 "Failed to {failed}: {} does not run in a container. The engine has to run on this machine and see its files",
                 task.of.settings.program.display()
