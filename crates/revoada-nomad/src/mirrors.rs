@@ -8,13 +8,13 @@ use futures::future::join_all;
 use revoada_core::access::AccessVerb;
 use revoada_core::error::ErrorKind;
 use revoada_scheduler::{
-    JobDocument, JobVersion, MirrorCommand, StandbyGroup, VolumeCommand, WorkCommand, WorkState,
-    uncovered_image_volumes,
+    Allocation, JobDocument, JobVersion, MirrorCommand, NamespacedName, StandbyGroup, VolumeCommand, WorkCommand,
+    WorkNode, WorkNodeStatus, WorkState, uncovered_image_volumes,
 };
 use serde_json::json;
 
-use crate::call::{AuditedChange, NomadAnswer, NomadCall};
-use crate::limits::IMAGE_VOLUMES_WAIT_MAX;
+use crate::call::{AuditedChange, NomadAnswer, NomadCall, read_body};
+use crate::limits::{BODY_BYTES_INLINE_MAX, IMAGE_VOLUMES_WAIT_MAX};
 use crate::mirror_questions::ask;
 use crate::permission::{NomadPermission, VOLUMES};
 use crate::refusal::NomadRefusal;
@@ -44,10 +44,58 @@ pub(crate) async fn place(call: &mut NomadCall, name: &str) -> NomadAnswer {
     let change = AuditedChange::of_cluster("move", &format!("Volume {}/{name} to {to}", volume.namespace));
     let needed = NomadPermission::on_volume(AccessVerb::Update, VOLUMES, &volume);
     call.authorize(change, needed).await?;
-    let node = Arc::clone(node_named(&*state_with_volumes(call).await?, &to)?);
-    crate::machine_checks::confirm_destination(call, &node).await?;
+    let state = state_with_volumes(call).await?;
+    let node = Arc::clone(node_named(&state, &to)?);
+    let (of_engine, of_images) = tokio::join!(
+        crate::machine_checks::confirm_destination(call, &node),
+        confirm_images(call, &state, &volume, &node)
+    );
+    of_engine.and(of_images)?;
     let to = Some(node.id);
     execute(call, MirrorCommand::Move { volume, to }).await
+}
+
+/// Refuses a node that fails to get the images of a volume's services, which would stop and not start again. A pull that is
+/// only slow refuses nothing.
+async fn confirm_images(
+    call: &NomadCall,
+    state: &WorkState,
+    volume: &NamespacedName,
+    node: &WorkNode,
+) -> Result<(), NomadRefusal> {
+    let users = state
+        .mirror_named(&volume.namespace, &volume.name)
+        .into_iter()
+        .flat_map(|mirror| &mirror.users);
+    let users = users.filter_map(|id| state.get::<Allocation>(id));
+    // The scheduler refuses a node that cannot be asked, in its own words. An untrusted one must not get the job.
+    let can_be_asked = node.trusted && node.status == WorkNodeStatus::Ready && node.engine_obstacle().is_none();
+    let users = Vec::from_iter(users.filter(|user| can_be_asked && user.node != node.id));
+    let failures = users.into_iter().map(async |user| {
+        let request = pull_request(state.version_of(user)?, &user.group)?;
+        let answer = tokio::time::timeout(IMAGE_VOLUMES_WAIT_MAX, call.cluster().ask_agent(node.id, request));
+        let failure = answer.await.ok()?.ok().filter(|answer| !answer.status().is_success())?;
+        let reason = read_body(failure.into_body(), BODY_BYTES_INLINE_MAX).await.ok()?;
+        Some(format!(
+            "the volume {:?} cannot move: {} cannot get the image of {:?}: {}",
+            volume.name,
+            node.name,
+            user.group,
+            String::from_utf8_lossy(&reason)
+        ))
+    });
+    let failure = join_all(failures).await.into_iter().flatten().next();
+    failure.map_or(Ok(()), |text| Err(NomadRefusal::of_server(ErrorKind::Invalid, text)))
+}
+
+/// Returns the request that makes a node pull the images of a group. The answer lists the volumes that they declare.
+fn pull_request(version: &Arc<JobVersion>, group: &str) -> Option<Request> {
+    let standby = StandbyGroup {
+        version: Arc::clone(version),
+        group: group.to_owned(),
+    };
+    let body = Body::from(serde_json::to_vec(&standby).ok()?);
+    Request::post("/v1/client/image-volumes").body(body).ok()
 }
 
 /// Ends the move of a volume.
@@ -101,15 +149,8 @@ pub(crate) async fn check_job(
     let examine = move || Ok((state.mirror_warnings(&own, &voters), state.image_inspections(&own)));
     let (mut warnings, inspections) = call.server.offload(Box::new(examine)).await?;
     let answers = inspections.into_iter().map(async |inspection| {
-        let standby = StandbyGroup {
-            version: Arc::clone(&version),
-            group: inspection.group.clone(),
-        };
-        let folders = async {
-            let body = Body::from(serde_json::to_vec(&standby).ok()?);
-            let request = Request::post("/v1/client/image-volumes").body(body).ok()?;
-            ask::<Vec<String>>(call, inspection.node, request).await
-        };
+        let folders =
+            async { ask::<Vec<String>>(call, inspection.node, pull_request(&version, &inspection.group)?).await };
         let folders = tokio::time::timeout(IMAGE_VOLUMES_WAIT_MAX, folders).await;
         (inspection.group, folders.ok().flatten())
     });

@@ -55,6 +55,16 @@ impl WorkState {
             return Some(reason);
         }
         let id = mirror.copy_on(node.id)?;
+        if let Some(copy) = mirror
+            .copies
+            .get(&id)
+            .filter(|copy| copy.is_port_closed && !mirror.is_in_sync(id))
+        {
+            return Some(format!(
+                "its writer cannot reach the copy on {name}; TCP port {} has to be open there",
+                copy.port
+            ));
+        }
         // A writer tries several times.
         let copy = (mirror.copies.get(&id)).filter(|copy| copy.is_broken || mirror.record.writer != Some(id))?;
         Some(format!("the copy on {name} has failed: {}", copy.problem.as_ref()?))
@@ -107,14 +117,21 @@ impl WorkState {
             }
             return mirror.give_up_relocation(&reason);
         }
+        let companions = self.companions_of(&mirror.volume);
+        let has_arrived =
+            |one: &MirroredVolume| one.is_mounted() && one.writer().is_some_and(|writer| writer.node == relocation.to);
+        // A service starts only with all its volumes, and returns with all if one fails.
+        let mut moving = companions.iter().filter(|one| one.relocation.is_some());
         let mut users = mirror.users.iter().filter_map(|id| self.get::<Allocation>(id));
-        if is_writer && mirror.is_mounted() && users.all(|user| user.is_live() && user.node == relocation.to) {
+        if has_arrived(mirror)
+            && moving.all(|one| has_arrived(one))
+            && users.all(|user| user.is_live() && user.node == relocation.to)
+        {
             mirror.relocation = None;
             return;
         }
         let is_there = |one: &MirroredVolume| one.copy_on(relocation.to).is_some_and(|id| one.is_in_sync(id));
-        relocation.is_switching =
-            is_there(mirror) && self.companions_of(&mirror.volume).iter().all(|one| is_there(one));
+        relocation.is_switching = is_there(mirror) && companions.iter().all(|one| is_there(one));
         mirror.relocation = Some(relocation);
     }
 

@@ -24,6 +24,8 @@ struct MirrorBench {
     emptied: Option<WorkId>,
     /// The nodes that do not mount a volume, each with the error that it reports, if any.
     stuck_mounts: BTreeMap<WorkId, Option<&'static str>>,
+    /// The only volume whose mounts are stuck there; none for all.
+    stuck_volume: Option<&'static str>,
     /// Writers cannot connect to the copy of this node, whose engine listens on this port.
     unreachable: Option<(WorkId, u16)>,
 }
@@ -78,6 +80,7 @@ impl MirrorBench {
             are_resyncs_held: false,
             emptied: None,
             stuck_mounts: BTreeMap::new(),
+            stuck_volume: None,
             unreachable: None,
         }
     }
@@ -189,7 +192,8 @@ impl MirrorBench {
             let mut copy = disk.entry(order.copy).or_default().clone();
             (copy.label, copy.port) = (Some(order.label.clone()), 7_400);
             copy.is_filled = order.should_mount && order.fill_from.is_some() && record.formatted;
-            let stuck = self.stuck_mounts.get(&node).filter(|_| order.should_mount);
+            let can_stick = self.stuck_volume.is_none_or(|name| name == order.label.volume.name);
+            let stuck = self.stuck_mounts.get(&node).filter(|_| order.should_mount && can_stick);
             copy.is_mounted = Some(order.should_mount && stuck.is_none() && record.opened_epoch == record.epoch);
             copy.problem = stuck.copied().flatten().map(str::to_owned);
             copy.cannot_mount = copy.problem.is_some();

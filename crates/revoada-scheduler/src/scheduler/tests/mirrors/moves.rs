@@ -142,3 +142,41 @@ fn a_service_whose_destination_fills_up_during_the_copy_returns_with_both_volume
     assert!(cluster.summary().move_failure.unwrap().contains("does not fit on"));
     assert_eq!((cluster.hosts(), cluster.disks[&to].len()), (vec![from], 0));
 }
+
+#[test]
+fn a_move_ends_only_when_all_volumes_of_the_service_are_mounted() {
+    for failure in [None, Some("I/O error")] {
+        let mut cluster = MirrorBench::new(2);
+        cluster.run(compose(&[service(
+            "db",
+            &["data", "log"],
+            "data size=1GiB; log size=1GiB",
+        )]));
+        let (from, to) = (cluster.writer(), cluster.standby());
+        (cluster.stuck_mounts, cluster.stuck_volume) = ([(to, None)].into(), Some("log"));
+        cluster.run(move_to(to));
+        assert!(cluster.summary().moving_to.is_some());
+        cluster.stuck_mounts = failure.map(|_| (to, failure)).into_iter().collect();
+        cluster.converge();
+        let summary = cluster.summary();
+        assert_eq!(
+            (summary.moving_to, summary.move_failure.is_some(), cluster.hosts()),
+            (None, failure.is_some(), vec![if failure.is_some() { from } else { to }])
+        );
+    }
+}
+
+#[test]
+fn a_move_to_a_copy_behind_a_closed_port_is_given_up_and_then_refused() {
+    let mut cluster = MirrorBench::with_database(2);
+    let to = cluster.standby();
+    cluster.power_off(to);
+    (cluster.are_resyncs_held, cluster.unreachable) = (true, Some((to, 7_400)));
+    cluster.power_on(to);
+    cluster.run(move_to(to));
+    cluster.bench.wait(20 * SECOND);
+    cluster.converge();
+    let summary = cluster.summary();
+    assert!(summary.moving_to.is_none() && summary.move_failure.unwrap().contains("port 7400"));
+    assert!(cluster.refusal(move_to(to)).contains("port 7400"));
+}
