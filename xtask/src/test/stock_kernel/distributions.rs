@@ -153,9 +153,7 @@ fn operate(wire: &Arc<Wire>, machines: &mut [VirtualMachine<'_>; 3]) -> Result<u
     let watchdog = "echo 'watchdog: /dev/watchdog' >>/etc/revoada/node.yaml; systemctl restart revoada";
     shell(&machines[WITH_PODMAN], watchdog)?;
     servers::wait_for_health(first)?;
-    for machine in &*machines {
-        print!("{}", shell(machine, "revoada doctor")?);
-    }
+    print!("{}", shell(first, "revoada doctor")?);
     shell(
         first,
         &format!("revoada ingress enable --address {FLOATING_ADDRESS} --yes"),
