@@ -223,15 +223,25 @@ impl<'a> OneOffTask<'a> {
     }
 
     /// Returns the failure that has ended its container; none if that has ended by itself.
-    pub async fn interruption_of(&self, container: &OneOffContainer, exit_code: i32) -> Option<TaskInterruption> {
+    pub async fn interruption_of(&self, container: &OneOffContainer) -> Option<TaskInterruption> {
         let ended = EndedContainer {
             of: &container.of,
             task: &self.spec.name,
             control: &container.control,
             started_ns: container.created_ns,
-            exit_code,
+            checks_mounts: true,
         };
         self.agent.containers.interruption_of(&ended).await
+    }
+
+    /// Waits until a mirrored volume of its container has failed or has to be unmounted. The container would lose its
+    /// writes, and keep the service from mounting the volume again.
+    pub async fn until_volume_ends(&self, container: &OneOffContainer) {
+        self.agent
+            .volumes
+            .mirrors
+            .until_withdrawn(&container.control.copies)
+            .await;
     }
 
     /// Keeps the way to the job's groups. It follows their allocations while the node's own assignment has the job.

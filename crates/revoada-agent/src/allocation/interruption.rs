@@ -12,7 +12,7 @@ use super::restarts::AttemptEnd;
 use super::task_runner::{INTERRUPTION_PAUSE, TaskRunner};
 use crate::clock::unix_time_ns;
 use crate::containers::interruption::{EndedContainer, TaskInterruption};
-use crate::supervisor::protocol::{TaskEndCause, TaskRun};
+use crate::supervisor::protocol::{CONTAINER_LOST, TaskEndCause, TaskRun};
 
 /// The message of the exit that the agent records for a supervisor that has left none.
 pub(super) const SUPERVISOR_KILLED: &str = "the task's supervisor was killed";
@@ -31,6 +31,9 @@ impl TaskRunner {
         if exit.message == SUPERVISOR_KILLED {
             return Some(TaskInterruption::Supervisor);
         }
+        if exit.message == CONTAINER_LOST {
+            return Some(TaskInterruption::EngineCommand);
+        }
         if self.of.read(&|board| board.task(&self.name).has_lost_mount) {
             return Some(TaskInterruption::Mirror);
         }
@@ -44,7 +47,8 @@ impl TaskRunner {
             task: &self.name,
             control,
             started_ns: run.number,
-            exit_code: exit.code,
+            // A success may have been recorded long ago, before the volume was unmounted.
+            checks_mounts: exit.code != 0,
         };
         let must_stop = |board: &AllocationBoard| board.stop_reason(self.spec(board)).is_some();
         tokio::select! {

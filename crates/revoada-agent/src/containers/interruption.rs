@@ -20,7 +20,7 @@ const DAEMON_NEW_FOR: Duration = Duration::from_secs(120);
 pub(crate) enum TaskInterruption {
     #[error("The task's supervisor was killed")]
     Supervisor,
-    #[error("The engine's command that followed the container was killed")]
+    #[error("The engine's command that followed the container, or its monitor, was killed")]
     EngineCommand,
     #[error("The holder of the container's network has ended")]
     Holder,
@@ -38,7 +38,8 @@ pub(crate) struct EndedContainer<'a> {
     pub control: &'a ContainerControl,
     /// Time of its start, since 1970.
     pub started_ns: u64,
-    pub exit_code: i32,
+    /// A mirrored volume that is not mounted now counts as the cause.
+    pub checks_mounts: bool,
 }
 
 /// Returns the file which says that the container with this name was stopped for the loss of its network. The agent writes it
@@ -63,7 +64,7 @@ impl ContainerDrivers {
             return Some(TaskInterruption::Holder);
         }
         // A program may exit over the errors of a failed mount before the agent has ordered its restart.
-        for copy in ended.control.copies.iter().filter(|_| ended.exit_code != 0) {
+        for copy in ended.control.copies.iter().filter(|_| ended.checks_mounts) {
             let status = CopyEngine::new(&self.settings.program, copy).status().await;
             if !status.is_ok_and(|status| status.is_mounted) {
                 return Some(TaskInterruption::Mirror);

@@ -250,6 +250,20 @@ impl NodeMirrors {
         }
     }
 
+    /// Waits until containers may no longer use one of the copies with these folders.
+    pub async fn until_withdrawn(&self, copies: &[PathBuf]) {
+        let is_ready = |local: &BTreeMap<CopyId, LocalCopy>, folder: &PathBuf| {
+            let mut ready = local.iter().filter(|(_, copy)| copy.is_ready);
+            ready.any(|(id, _)| folders::of_copy(&self.settings.folder, *id) == *folder)
+        };
+        let mut local = self.local.subscribe();
+        drop(
+            local
+                .wait_for(|local| !copies.iter().all(|folder| is_ready(local, folder)))
+                .await,
+        );
+    }
+
     /// Returns the place of a mirrored volume by the engine's name for it; none for an ordinary volume.
     pub fn place_of(&self, engine_name: &str) -> Option<MirroredPlace> {
         folders::place_of(&self.settings, engine_name)

@@ -19,6 +19,7 @@ use super::exec::run_in_task;
 use super::limits::{REQUEST_TIME_MAX, RUN_ASSIGNMENT_BYTES_MAX};
 use super::session::{CommandSession, StartedCommand, TerminalSize};
 use crate::NodeAgent;
+use crate::containers::interruption::TaskInterruption;
 use crate::duplex::{BodyDuplex, stream_of};
 use crate::one_off::{OneOffCommand, OneOffTask};
 
@@ -123,17 +124,15 @@ async fn run_container(
         session.send(json!({"started": true})).await?;
         session.attach(client, Some(&container.control)).await
     };
+    let interrupted = |cause: TaskInterruption| Err(format!("it was interrupted, and may not have finished. {cause}"));
     let exit_code = tokio::select! {
         biased;
         never = Box::pin(one_off.keep_network(&container)) => match never {},
+        () = one_off.until_volume_ends(&container) => return interrupted(TaskInterruption::Mirror),
         outcome = attached => outcome?,
     };
     let Some(exit_code) = exit_code else { return Ok(None) };
-    let mut asking: BoxFuture<'_, _> = Box::pin(one_off.interruption_of(&container, exit_code));
-    match session.wait_for(&mut asking, stream::empty().boxed()).await? {
-        Some(interruption) => Err(format!(
-            "the command was interrupted, and may not have finished. {interruption}"
-        )),
-        None => Ok(Some(exit_code)),
-    }
+    let mut asking: BoxFuture<'_, _> = Box::pin(one_off.interruption_of(&container));
+    let interruption = session.wait_for(&mut asking, stream::empty().boxed()).await?;
+    interruption.map_or(Ok(Some(exit_code)), interrupted)
 }

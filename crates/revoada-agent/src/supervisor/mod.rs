@@ -174,6 +174,9 @@ impl TaskSupervisor {
             orders.iter().for_each(|order| self.execute_order(order));
             while self.follow() && self.attach_again() {}
             exit.cause = self.schedule.cause;
+            if exit.cause == TaskEndCause::Itself && self.has_engine_given_up() {
+                protocol::CONTAINER_LOST.clone_into(&mut exit.message);
+            }
         }
         let has_failed = self.status.is_some_and(|status| status.exit_status() != Some(0));
         let lacked_memory = has_failed && exit.cause == TaskEndCause::Itself && self.container_lacked_memory();
@@ -184,6 +187,7 @@ impl TaskSupervisor {
             exit.is_out_of_memory = lacked_memory || (has_failed && cgroups::ran_out_of_memory(&self.run.cgroups));
         }
         if let (Some(container), TaskEndCause::Itself) = (&self.run.container, exit.cause)
+            && exit.message.is_empty()
             && let Some(reason) = self.first_output.refusal(&container.id, exit.code)
         {
             (exit.cause, exit.message) = (TaskEndCause::StartFailure, reason);
@@ -222,13 +226,27 @@ impl TaskSupervisor {
         let Some(container) = &self.run.container else {
             return false;
         };
-        let is_running = || !process_table::families(&|row| row.is_in_container(&container.id)).is_empty();
-        let Some(command) = container.attach_again.as_ref().filter(|_| is_running()).map(command_of) else {
+        let again = container.attach_again.as_ref().filter(|_| self.container_runs());
+        let Some(command) = again.map(command_of) else {
             return false;
         };
         self.read_last_output();
         self.first_output.discard();
         self.start_leader(command).is_ok()
+    }
+
+    fn container_runs(&self) -> bool {
+        let container = self.run.container.as_ref();
+        container
+            .is_some_and(|container| !process_table::families(&|row| row.is_in_container(&container.id)).is_empty())
+    }
+
+    /// Returns true if the engine's command has failed by itself and left the container running. podman's does so when the
+    /// container's monitor was killed.
+    fn has_engine_given_up(&self) -> bool {
+        let code = self.status.and_then(WaitStatus::exit_status);
+        // The codes that the engines keep for their own failures (podman-run(1), "Exit Status").
+        matches!(code, Some(125..=127)) && self.container_runs()
     }
 
     /// Asks the engine whether the kernel has killed the task's container for lack of memory.

@@ -121,6 +121,9 @@ pub(crate) enum SupervisorReport {
     Ended(TaskRun),
 }
 
+/// The message of an exit whose code is that of the engine's command, which has given up while the container ran.
+pub(crate) const CONTAINER_LOST: &str = "the engine has lost the running container";
+
 /// The end of a task.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]

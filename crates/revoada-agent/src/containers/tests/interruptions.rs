@@ -19,7 +19,7 @@ async fn reason(machine: &TestMachine, control: &ContainerControl, exit_code: i3
         task: "web",
         control,
         started_ns: unix_time_ns() - 60_000_000_000,
-        exit_code,
+        checks_mounts: exit_code != 0,
     };
     machine.drivers.interruption_of(&ended).await
 }

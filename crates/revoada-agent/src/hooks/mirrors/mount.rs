@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::future::pending;
 use std::io;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use revoada_core::error::ErrorChain;
 use revoada_mirror_engine::EngineStatus;
@@ -16,7 +16,7 @@ use super::{fill, folders};
 use crate::hooks::plain_folders;
 use crate::settings::AgentRole;
 
-/// The longest wait for containers to let go of a volume before it is unmounted. Only one-off commands hold it that long.
+/// The longest wait for containers to let go of a volume before it is unmounted, or counts as unmountable.
 const RELEASE_TIME_MAX: Duration = Duration::from_secs(10);
 /// The pause between two attempts to take a volume from containers.
 const RELEASE_PAUSE: Duration = Duration::from_millis(500);
@@ -162,8 +162,13 @@ impl CopyKeeper<'_> {
             tracing::warn!(copy = %self.id, "a mirrored volume is mounted again, which restarts its tasks");
             restart();
         }
+        let began = Instant::now();
         while let Err(error) = self.node.unbind(self.id).await {
-            self.note_obstacle(Some(format!("a container still has its former mount: {error}")));
+            let obstacle = format!("a container still has its former mount: {error}");
+            self.note_obstacle(Some(obstacle.clone()));
+            if began.elapsed() > RELEASE_TIME_MAX {
+                self.change_problems(|problems| problems.of_mount = Some(obstacle));
+            }
             restart();
             tokio::time::sleep(RELEASE_PAUSE).await;
         }

@@ -1,8 +1,11 @@
 //! Mirrored volumes under real containers, on hosts that each have a podman of their own.
 
-use std::process::Command;
+use std::fs;
+use std::io::Read as _;
+use std::process::{Command, Stdio};
 
 use revoada::node::config::JobsConfig;
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 use super::JobsRig;
@@ -200,6 +203,63 @@ async fn a_service_comes_back_on_another_node_with_every_acknowledged_write() {
 
     shop.start_again(writer).await;
     assert_eq!(shop.mirrored(standby).await, (standby, writer));
+}
+
+/// Kills the processes of a cluster whose command lines have these words, and returns their number.
+fn kill_processes(rig: &JobsRig, words: &[&str]) -> usize {
+    let folder = rig.cluster.path().file_name().unwrap().to_str().unwrap();
+    let processes = fs::read_dir("/proc").unwrap().flatten().filter(|process| {
+        let line = fs::read_to_string(process.path().join("cmdline")).unwrap_or_default();
+        line.contains(folder) && words.iter().all(|word| line.contains(word))
+    });
+    let pids = processes.filter_map(|process| Pid::from_raw(process.file_name().to_str()?.parse().ok()?));
+    pids.filter(|pid| kill_process(*pid, Signal::KILL).is_ok()).count()
+}
+
+#[tokio::test]
+#[ignore = "long: cargo xtask test --long"]
+async fn a_service_outlives_its_engine_its_monitor_and_a_move_to_a_node_without_its_image() {
+    if !has_own_mounts() {
+        return;
+    }
+    let shop = Shop::start().await;
+    shop.apply(COMPOSE).await;
+    shop.writes(shop.mirrored(0).await.0).await;
+
+    let mut run = shop
+        .rig
+        .command(0, &["run", "job/shop", "--", "sh", "-c", "echo is-up; sleep 600"]);
+    let mut one_off = run.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    one_off.stdout.as_mut().unwrap().read_exact(&mut [0; 5]).unwrap();
+    assert_eq!(kill_processes(&shop.rig, &["\0mirror\0serve\0"]), 2);
+    until("the one-off command ends", 3 * PATIENCE, async || {
+        one_off.try_wait().unwrap()
+    })
+    .await;
+    let ended = one_off.wait_with_output().unwrap();
+    let message = printed(&ended);
+    assert!(
+        !ended.status.success() && message.contains("mirrored volume"),
+        "{message}"
+    );
+    shop.comes_to_say(0, &["logs", "job/shop"], "start 2").await;
+
+    assert_eq!(kill_processes(&shop.rig, &["conmon\0", "\0-n\0db-"]), 1);
+    shop.comes_to_say(0, &["logs", "job/shop"], "start 3").await;
+    shop.comes_to_say(0, &["events"], "monitor").await;
+
+    let (writer, standby) = shop.mirrored(0).await;
+    let mut removal = Command::new("podman");
+    removal.args(["rmi", "--force", "localhost/bb:1"]);
+    succeeds(
+        removal
+            .envs(shop.rig.cluster.nodes[standby].environment.clone())
+            .output()
+            .unwrap(),
+    );
+    let refusal = shop.says(0, &["volume", "move", "shop_db", "--to", &shop.name(standby)]);
+    assert!(refusal.contains("cannot get the image"), "{refusal}");
+    assert_eq!((shop.mirrored(0).await.0, shop.starts()), (writer, 3));
 }
 
 #[tokio::test]

@@ -158,7 +158,7 @@ fn closed() -> CliError {
 
 /// Returns the JSON of a message, or the error that it reports.
 fn read_message<E>(received: Option<Result<Message, E>>) -> Result<Value, CliError> {
-    let refused = |reason: &str| CliError::new(ErrorKind::Unavailable, format!("the command cannot run: {reason}"));
+    let refused = |reason: &str| CliError::new(ErrorKind::Unavailable, format!("the command has failed: {reason}"));
     match received.and_then(Result::ok).ok_or_else(closed)? {
         Message::Close(Some(close)) if !close.reason.is_empty() => Err(refused(&close.reason)),
         Message::Close(_) => Err(closed()),
