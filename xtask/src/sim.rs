@@ -1,6 +1,6 @@
 //! `cargo xtask sim`: many seeds of simulated clusters, in a release build.
 //!
-//! The simulation reads the arguments itself (`crates/revoada-sim/examples/simulate.rs`).
+//! The simulation reads the arguments itself (`crates/cluster/sim/examples/simulate.rs`).
 
 use std::path::Path;
 use std::process::{Command, ExitCode};

@@ -229,7 +229,7 @@ fn outside_the_workspace(report: &mut TestRunReport, target: &Path) -> Result<()
         run("storage-bench", &["check", "--locked", manifest])
     })?;
     step(report, GENERATED_CODE, || {
-        let manifest = "--manifest-path=crates/revoada-etcd-api/generate/Cargo.toml";
+        let manifest = "--manifest-path=crates/etcd/etcd-proto/generate/Cargo.toml";
         run("generate", &["run", "--locked", manifest, "--", "--check"])
     })
 }

@@ -11,9 +11,9 @@ use crate::source::{self, SourceFile};
 /// The folders of the crates that may have circles.
 const EXEMPT: [&str; 3] = [
     // A block is hashed and signed in its canonical encoding, which names the fields of the block.
-    "crates/revoada-attest/src/",
+    "crates/base/attest/src/",
     // Its parts share one `SimCluster`.
-    "crates/revoada-sim/src/",
+    "crates/cluster/sim/src/",
     // The task `test` runs the task `docs`, which uses its helpers.
     "xtask/src/",
 ];
@@ -21,12 +21,12 @@ const EXEMPT: [&str; 3] = [
 /// The imports that may close a circle: the crate's folder, the importing module, the imported module.
 const EXEMPT_IMPORTS: [(&str, &str, &str); 4] = [
     // The trait `Runtime` names the wire, and the transport is generic over `Runtime`.
-    ("crates/revoada-mesh/src/", "runtime", "transport"),
+    ("crates/cluster/mesh/src/", "runtime", "transport"),
     // `addresses` reads `NodeFacts` and `Hello`, which both contain a `SignedAddress`.
-    ("crates/revoada-mesh/src/", "addresses", "membership"),
-    ("crates/revoada-mesh/src/", "addresses", "transport"),
+    ("crates/cluster/mesh/src/", "addresses", "membership"),
+    ("crates/cluster/mesh/src/", "addresses", "transport"),
     // In the released API, `access::CallerBackends` has an `audit::AuditTrail`, which takes an `access::AccessControl`.
-    ("crates/revoada-store/src/", "access", "audit"),
+    ("crates/cluster/store/src/", "access", "audit"),
 ];
 
 /// For each top-level module, the others that it imports.
@@ -176,7 +176,7 @@ mod tests {
     fn only_an_exempt_crate_may_have_a_circle() {
         let texts = [("a.rs", "use crate::b;"), ("b.rs", "use crate::a;"), ("lib.rs", "")];
         assert_eq!(findings("revoada-new", &texts).len(), 1);
-        assert_eq!(findings("revoada-sim", &texts), [""; 0]);
+        assert_eq!(findings("cluster/sim", &texts), [""; 0]);
     }
 
     #[test]
@@ -187,7 +187,7 @@ mod tests {
             ("lib.rs", ""),
         ];
         assert_eq!(findings("revoada-store", &known), [""; 0]);
-        assert_eq!(findings("revoada-mesh", &known).len(), 1);
+        assert_eq!(findings("cluster/mesh", &known).len(), 1);
         let other = [("a.rs", "use crate::b;"), ("b.rs", "use crate::a;"), ("lib.rs", "")];
         assert_eq!(findings("revoada-store", &other).len(), 1);
     }

@@ -134,9 +134,9 @@ mod tests {
                 text: String::new(),
             })
         };
-        assert!(is_own("crates/revoada-core/src/lib.rs") && is_own("xtask/src/main.rs"));
+        assert!(is_own("crates/base/core/src/lib.rs") && is_own("xtask/src/main.rs"));
         for path in [
-            "crates/revoada-core/src/roles/tests.rs",
+            "crates/base/core/src/roles/tests.rs",
             "patches/x/src/lib.rs",
             "crates/x/README.md",
         ] {

@@ -22,10 +22,10 @@ struct ForbiddenNamesRule {
 const RULES: &[ForbiddenNamesRule] = &[
     ForbiddenNamesRule {
         below: &[
-            "crates/revoada-core/",
-            "crates/revoada-routes/",
-            "crates/revoada-scheduler/",
-            "crates/revoada-mirror/",
+            "crates/base/core/",
+            "crates/network/routes/",
+            "crates/jobs/scheduler/",
+            "crates/storage/mirror/",
         ],
         but: None,
         but_tests: true,
@@ -53,15 +53,15 @@ const RULES: &[ForbiddenNamesRule] = &[
         why: "the pure crates have no tasks, clocks, files, sockets, environment, unordered maps or randomness",
     },
     ForbiddenNamesRule {
-        below: &["crates/revoada-liveness/"],
+        below: &["crates/jobs/liveness/"],
         // Its tests run on tokio.
-        but: Some("crates/revoada-liveness/src/storage.rs"),
+        but: Some("crates/jobs/liveness/src/storage.rs"),
         but_tests: true,
         names: &["tokio", "Instant", "SystemTime", "std::fs", "std::net", "HashMap"],
         why: "the simulation runs the decisions about liveness on virtual time",
     },
     ForbiddenNamesRule {
-        below: &["crates/revoada-attest/"],
+        below: &["crates/base/attest/"],
         but: None,
         but_tests: true,
         names: &[
@@ -79,13 +79,13 @@ const RULES: &[ForbiddenNamesRule] = &[
     },
     ForbiddenNamesRule {
         below: &["crates/"],
-        but: Some("crates/revoada-mesh/src/consensus"),
+        but: Some("crates/cluster/mesh/src/consensus"),
         but_tests: false,
         names: &["openraft::", "openraft_macros::"],
         why: "Raft stays behind one module",
     },
     ForbiddenNamesRule {
-        below: &["crates/revoada-store/"],
+        below: &["crates/cluster/store/"],
         but: None,
         but_tests: false,
         names: &[
@@ -100,7 +100,7 @@ const RULES: &[ForbiddenNamesRule] = &[
         why: "a store depends on no protocol",
     },
     ForbiddenNamesRule {
-        below: &["crates/revoada-faces/"],
+        below: &["crates/cluster/api/"],
         but: None,
         but_tests: true,
         names: &["TcpListener", "UnixListener"],
@@ -155,17 +155,17 @@ mod tests {
     #[test]
     fn core_and_the_scheduler_name_no_task_and_no_unordered_map() {
         let text = "//! HashMap\nuse std::collections::HashMap;\nlet s = \"tokio\";\nasync fn f() {}\n";
-        check_text("crates/revoada-core/src/x.rs", text, &[2, 4]);
-        check_text("crates/revoada-scheduler/src/x.rs", text, &[2, 4]);
-        check_text("crates/revoada-core/src/x/tests.rs", text, &[]);
-        check_text("crates/revoada-node/src/x.rs", text, &[]);
+        check_text("crates/base/core/src/x.rs", text, &[2, 4]);
+        check_text("crates/jobs/scheduler/src/x.rs", text, &[2, 4]);
+        check_text("crates/base/core/src/x/tests.rs", text, &[]);
+        check_text("crates/cluster/node/src/x.rs", text, &[]);
     }
 
     #[test]
     fn raft_is_named_in_one_module_only() {
         let text = "use openraft::Raft;";
-        check_text("crates/revoada-mesh/src/keyspace.rs", text, &[1]);
-        check_text("crates/revoada-mesh/src/consensus/mod.rs", text, &[]);
-        check_text("crates/revoada-node/tests/x.rs", text, &[1]);
+        check_text("crates/cluster/mesh/src/keyspace.rs", text, &[1]);
+        check_text("crates/cluster/mesh/src/consensus/mod.rs", text, &[]);
+        check_text("crates/cluster/node/tests/x.rs", text, &[1]);
     }
 }

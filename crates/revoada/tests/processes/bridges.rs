@@ -21,11 +21,11 @@ use crate::declaring::solo_declaration;
 use crate::etcd::backup::RealEtcd;
 use crate::support::{PATIENCE, Site, TestCluster, not_run, program, until};
 
-#[path = "../../../revoada-bridges/tests/kube/support.rs"]
+#[path = "../../../bridges/tests/kube/support.rs"]
 #[allow(dead_code, reason = "the tests of the bridge need all of it")]
 pub mod api_server;
 
-#[path = "../../../revoada-bridges/tests/nomad/agent/mod.rs"]
+#[path = "../../../bridges/tests/nomad/agent/mod.rs"]
 #[allow(dead_code, reason = "the tests of the bridge need all of it")]
 pub mod nomad;
 

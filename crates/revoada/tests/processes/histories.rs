@@ -14,7 +14,7 @@ fn by_ours(operations: &[ClientOperation]) -> bool {
 
 #[test]
 fn two_checkers_agree_on_known_histories() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../revoada-sim/testdata/histories");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../cluster/sim/testdata/histories");
     let mut files: Vec<_> = fs::read_dir(folder).unwrap().map(|file| file.unwrap().path()).collect();
     files.sort();
     assert!(files.len() >= 20, "{files:?}");

@@ -23,7 +23,7 @@ use crate::etcd::backup::RealEtcd;
 use crate::pages::{ShownCommand, shown_commands};
 use crate::support::{not_run, peer, program, until};
 
-#[path = "../../../revoada-bridges/tests/containers/support.rs"]
+#[path = "../../../bridges/tests/containers/support.rs"]
 #[allow(dead_code, reason = "the tests of the bridge need all of it")]
 mod machine;
 

@@ -30,7 +30,7 @@ mod measured;
 mod pages;
 mod partitions;
 mod pauses;
-#[path = "../../../revoada-bridges/tests/shared/ports.rs"]
+#[path = "../../../bridges/tests/shared/ports.rs"]
 mod ports;
 mod public_address;
 mod recovery;

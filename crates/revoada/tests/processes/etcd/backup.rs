@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use crate::support::{PATIENCE, TestCluster, missing, not_run, patient, peer, program, reserved_port, until};
 
-#[path = "../../../../revoada-bridges/tests/etcd/certificates.rs"]
+#[path = "../../../../bridges/tests/etcd/certificates.rs"]
 mod certificates;
 
 use certificates::certificates;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use revoada_etcd_api::etcdserverpb::{
+use revoada_etcd_proto::etcdserverpb::{
     LeaseGrantRequest, LeaseKeepAliveRequest, LeaseTimeToLiveRequest, MemberListRequest, MoveLeaderRequest, PutRequest,
     RangeRequest,
 };

@@ -10,8 +10,8 @@ use std::process::{Child, Command, Stdio};
 
 use revoada::attest::TransitionKind;
 use revoada::client::{Client, ClientOptions, Endpoint};
-use revoada_etcd_api::etcdserverpb::kv_client::KvClient;
-use revoada_etcd_api::etcdserverpb::{PutRequest, RangeRequest};
+use revoada_etcd_proto::etcdserverpb::kv_client::KvClient;
+use revoada_etcd_proto::etcdserverpb::{PutRequest, RangeRequest};
 use serde_json::Value;
 use tonic::Code;
 

@@ -3,7 +3,7 @@
 mod certificates;
 mod firewall;
 mod floating;
-#[path = "../../../../revoada-certificates/tests/acme/pebble.rs"]
+#[path = "../../../../network/certificates/tests/acme/pebble.rs"]
 mod pebble;
 mod power;
 

@@ -3,9 +3,9 @@
 use std::io;
 
 use bytes::Bytes;
-use revoada_etcd_api::authpb::{Permission, permission::Type};
-use revoada_etcd_api::etcdserverpb::auth_client::AuthClient;
-use revoada_etcd_api::etcdserverpb::{
+use revoada_etcd_proto::authpb::{Permission, permission::Type};
+use revoada_etcd_proto::etcdserverpb::auth_client::AuthClient;
+use revoada_etcd_proto::etcdserverpb::{
     AuthEnableRequest, AuthRoleAddRequest, AuthRoleGrantPermissionRequest, AuthUserAddRequest, AuthUserGetRequest,
     AuthUserGrantRoleRequest, AuthenticateRequest, CompactionRequest, LeaseGrantRequest, LeaseTimeToLiveRequest,
     LeaseTimeToLiveResponse, PutRequest, RangeRequest,

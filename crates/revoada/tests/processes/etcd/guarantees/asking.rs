@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use revoada_etcd_api::etcdserverpb as pb;
-use revoada_etcd_api::etcdserverpb::request_op::Request as Ask;
-use revoada_etcd_api::mvccpb::KeyValue;
+use revoada_etcd_proto::etcdserverpb as pb;
+use revoada_etcd_proto::etcdserverpb::request_op::Request as Ask;
+use revoada_etcd_proto::mvccpb::KeyValue;
 use revoada_sim::client_history::ClientOperationOutcome;
 use tonic::{Code, Status};
 

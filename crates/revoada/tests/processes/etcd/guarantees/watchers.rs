@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use revoada_core::keyspace::{EventKind, KeyVersion, KeyspaceEvent, NO_LEASE};
-use revoada_etcd_api::etcdserverpb as pb;
-use revoada_etcd_api::etcdserverpb::watch_create_request::FilterType;
-use revoada_etcd_api::etcdserverpb::watch_request::RequestUnion;
-use revoada_etcd_api::mvccpb;
+use revoada_etcd_proto::etcdserverpb as pb;
+use revoada_etcd_proto::etcdserverpb::watch_create_request::FilterType;
+use revoada_etcd_proto::etcdserverpb::watch_request::RequestUnion;
+use revoada_etcd_proto::mvccpb;
 use revoada_sim::etcd_history::answers::EtcdWatchOptions;
 use revoada_sim::etcd_history::{EtcdWatch, EtcdWatchResponse};
 use tokio::sync::{mpsc, watch as channel};

@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use revoada_etcd_api::etcdserverpb as pb;
-use revoada_etcd_api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
-use revoada_etcd_api::etcdserverpb::request_op::Request as Ask;
-use revoada_etcd_api::etcdserverpb::response_op::Response as TxnResponseKind;
+use revoada_etcd_proto::etcdserverpb as pb;
+use revoada_etcd_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use revoada_etcd_proto::etcdserverpb::request_op::Request as Ask;
+use revoada_etcd_proto::etcdserverpb::response_op::Response as TxnResponseKind;
 use revoada_sim::client_history::{ClientOperation, ClientOperationKind, ClientOperationOutcome};
 use revoada_sim::etcd_history::UnacknowledgedWrite;
 use revoada_sim::history::{

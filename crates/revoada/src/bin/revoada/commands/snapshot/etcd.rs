@@ -4,10 +4,10 @@ use std::fs::File;
 use std::io::{self, BufWriter, Seek as _, Write as _};
 use std::path::Path;
 
+use revoada_api::etcd::users_record;
 use revoada_bridges::etcd::{FileError, SnapshotFile};
 use revoada_core::error::ErrorKind;
 use revoada_core::text::counted;
-use revoada_faces::etcd::users_record;
 use revoada_net::durable_file::{DurableFile, FileReaders};
 use serde_json::json;
 

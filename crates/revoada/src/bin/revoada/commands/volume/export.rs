@@ -12,7 +12,7 @@ use revoada_core::error::ErrorKind;
 use revoada_core::text::counted;
 use revoada_net::durable_file::{DurableFile, FileReaders};
 use revoada_net::task;
-use revoada_volumes::{ArchiveError, ArchiveSummary, FrameReader};
+use revoada_volume_archive::{ArchiveError, ArchiveSummary, FrameReader};
 use tokio::sync::mpsc;
 
 use super::NamedVolume;

@@ -1,0 +1,1 @@
+../../../../testing/pinned_file.rs

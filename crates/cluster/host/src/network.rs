@@ -1,0 +1,88 @@
+//! Starts the network between containers, on the nodes that run jobs.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use revoada_attest::NodeId;
+use revoada_core::FeatureLevel;
+use revoada_core::declaration::FaceSpec;
+use revoada_ingress::FirewallWatch;
+use revoada_mesh::addresses::OwnAddress;
+use revoada_node::SubsystemContext;
+use revoada_rpc::{NodeRoster, NodeRpc};
+use revoada_switch_peers::{
+    FOLDER_NAME, NetworkSettings, NodeNetwork, PortChecks, SwitchHandle, SwitchSettings, peer_id,
+};
+
+use crate::boot::BootError;
+use crate::config::{JobsConfig, NodeConfig};
+use crate::host_context::HostContext;
+
+/// The level from which every node has a switch.
+const NETWORK_LEVEL: FeatureLevel = FeatureLevel::up_to(7);
+
+/// Connects `network check` to the probes of ports, since neither crate depends on the other.
+pub(crate) struct FirewallChecks(pub FirewallWatch);
+
+#[async_trait]
+impl PortChecks for FirewallChecks {
+    async fn closed_ports(&self, node: NodeId) -> Vec<String> {
+        self.0.check(node).await
+    }
+
+    async fn runs_behind_closed_port(&self, node: NodeId) -> bool {
+        self.0.runs_behind_closed_port(node).await
+    }
+}
+
+/// Starts the network of a trusted node, and leaves its switch for the agent; none unless the node runs jobs.
+pub(crate) async fn start(
+    node: &SubsystemContext<'_>,
+    host: &mut HostContext<'_>,
+) -> Result<Option<NodeNetwork>, BootError> {
+    let face = &node.cluster_file.declaration().face().spec;
+    let (FaceSpec::Nomad { .. }, None) = (face, &host.options.store) else {
+        return Ok(None);
+    };
+    let (consensus, address) = (node.member.consensus().clone(), node.member.address().clone());
+    let settings = settings(&host.options.config, &node.rpc, host.roster.clone(), address).await?;
+    host.switch = Some(settings.switch.clone());
+    Ok(Some(NodeNetwork::new(NetworkSettings {
+        is_trusted: true,
+        is_supported: Box::new(move || consensus.read(|state| state.feature_level()) >= NETWORK_LEVEL),
+        ..settings
+    })))
+}
+
+/// Returns the settings of an untrusted node. It does not know the feature level, and has no addresses before it rises.
+pub(crate) async fn settings(
+    config: &NodeConfig,
+    rpc: &NodeRpc,
+    roster: Arc<dyn NodeRoster>,
+    address: Arc<OwnAddress>,
+) -> Result<NetworkSettings, BootError> {
+    let folder = config.folder.join(JobsConfig::FOLDER).join(FOLDER_NAME);
+    let failed = |source| BootError::Folder {
+        verb: "run a switch in",
+        path: folder.clone(),
+        source,
+    };
+    let mut listen = config.listen;
+    if listen.port() == 0 {
+        listen.set_port(address.get().port());
+    }
+    let switch = SwitchSettings {
+        folder: std::path::absolute(&folder).map_err(failed)?,
+        program: crate::jobs::own_program().map_err(failed)?,
+        node: peer_id(&rpc.me()),
+        listen,
+    };
+    Ok(NetworkSettings {
+        switch: revoada_net::task::blocking(move || SwitchHandle::open(switch)).await,
+        rpc: rpc.clone(),
+        roster,
+        is_trusted: false,
+        address: Box::new(move || address.get()),
+        is_supported: Box::new(|| true),
+    })
+}

@@ -1,0 +1,119 @@
+//! Backups of this node's volumes with restic, and restores into new volumes.
+//!
+//! restic reads one file after the other, so by itself it stores no single instant. A first pass stores nearly all data while
+//! the containers run. Then the volume's writers are paused, and a second pass reads only the files that have changed. The
+//! change times afterwards prove that nothing else has written meanwhile.
+//!
+//! Volumes with a common writer, such as the tables and the log of a database, share one pause.
+
+pub(crate) mod freeze;
+pub(crate) mod messages;
+pub(crate) mod mount;
+mod passes;
+pub(crate) mod pause;
+mod store;
+mod writers;
+
+use revoada_restic::ResticError;
+use revoada_scheduler::NodeFingerprint;
+use revoada_volume_archive::ArchiveSummary;
+use tokio::sync::mpsc::UnboundedSender;
+
+use self::messages::{NodeBackupEvent, NodeBackupOrder, VolumeRestoreOrder};
+use self::passes::NodeBackup;
+use self::store::{VolumeAccess, VolumeStore};
+use crate::allocation::AgentShared;
+use crate::containers::engine::EngineCallError;
+use crate::driver::TaskSetupError;
+use crate::settings::AgentRole;
+use crate::volume_program::{FINISH_RESTORE, VolumesInaccessible};
+
+/// The reason why a volume was not backed up or restored.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum VolumeBackupError {
+    #[error(transparent)]
+    Restic(#[from] ResticError),
+    #[error(transparent)]
+    Engine(#[from] EngineCallError),
+    #[error(transparent)]
+    Setup(#[from] TaskSetupError),
+    #[error(transparent)]
+    Inaccessible(#[from] VolumesInaccessible),
+    #[error(transparent)]
+    Io(#[from] std::io::Error),
+    #[error("the dump command of {task} failed: {reason}")]
+    Dump { task: String, reason: String },
+    #[error("cannot pause its containers: {0}")]
+    NotPaused(String),
+    #[error("the second pass reached the pause's bound of {0}, and the containers have resumed")]
+    PauseTooLong(humantime::Duration),
+    #[error("its files changed during the pause, so a program outside its services writes to it")]
+    ChangedInPause,
+}
+
+/// The ways to do without a pause.
+const ADVICE: &str = "give the service a dump command with `x-revoada: { backup: { dump: COMMAND } }`, or let it run with \
+                      `x-revoada: { backup: live }`";
+
+/// The same for a Pod of Kubernetes.
+const POD_ADVICE: &str = "let the Pod run during backups with the annotation `revoada.dev/backup: live`";
+
+impl VolumeBackupError {
+    /// Returns the message, with the remedies for a pause that has failed.
+    fn with_advice(&self, role: AgentRole) -> String {
+        let (advice, probes) = match role {
+            AgentRole::Tasks => (ADVICE, ""),
+            AgentRole::Volumes => (POD_ADVICE, " and with the failureThreshold of the Pod's probes"),
+        };
+        match self {
+            Self::NotPaused(_) => format!("{self}; {advice}"),
+            Self::PauseTooLong(_) => {
+                format!("{self}; raise the bound with `revoada backup setup --max-pause`{probes}, or {advice}")
+            }
+            Self::ChangedInPause => format!("{self}; stop that program, or {advice}"),
+            _ => self.to_string(),
+        }
+    }
+}
+
+/// As [`back_up`], but gives up when the machine shuts down: restic would keep a mirrored volume mounted, and a paused
+/// container cannot stop.
+pub(crate) async fn back_up_unless_shutting_down(
+    agent: &AgentShared,
+    order: NodeBackupOrder,
+    events: &UnboundedSender<NodeBackupEvent>,
+) {
+    let mut machine = agent.fingerprint.subscribe();
+    tokio::select! {
+        () = back_up(agent, order, events) => {}
+        () = async { drop(machine.wait_for(NodeFingerprint::is_shutting_down).await) } => {}
+    }
+}
+
+/// Backs up the volumes of an order, and sends a result for each.
+async fn back_up(agent: &AgentShared, order: NodeBackupOrder, events: &UnboundedSender<NodeBackupEvent>) {
+    match VolumeStore::open(agent, order.repository.clone()).await {
+        Ok(store) => NodeBackup::new(store, &order, events).run().await,
+        Err(error) => {
+            for volume in 0..order.volumes.len() {
+                let reason = error.to_string();
+                drop(events.send(NodeBackupEvent::Failed { volume, reason }));
+            }
+        }
+    }
+}
+
+/// Fills a new volume of the engine from a snapshot, and returns when its files are on the disk.
+pub(crate) async fn restore(
+    agent: &AgentShared,
+    engine_name: &str,
+    order: VolumeRestoreOrder,
+) -> Result<ArchiveSummary, VolumeBackupError> {
+    let store = VolumeStore::open(agent, order.repository).await?;
+    let volume = store.volume(engine_name, ["restores", engine_name]).await?;
+    let launcher = store.launcher(&volume, VolumeAccess::Write);
+    let restored = store.restic.restore(&launcher, &order.snapshot, &volume.place).await;
+    drop(tokio::fs::remove_dir_all(&volume.place).await);
+    restored?;
+    store.survey(FINISH_RESTORE, &volume, 0).await
+}

@@ -1,0 +1,93 @@
+//! `revoada task volume MODE FOLDER`: the process that reads or fills a volume.
+//!
+//! It is a process of its own so that it can run in the user namespace of rootless podman, where files have the owners that
+//! containers see. It ends when the agent closes its pipes.
+
+use std::ffi::OsString;
+use std::fs::File;
+use std::io;
+use std::os::fd::AsFd as _;
+use std::path::Path;
+
+use revoada_volume_archive::{ArchiveFailure, FileChanges};
+
+use crate::containers::engine::{EngineClient, inherited_environment};
+use crate::driver::CommandLine;
+
+/// Writes the frames of the volume's archive.
+pub(crate) const SEND: &str = "send";
+/// Does the same, also if files change.
+pub(crate) const SEND_CHANGING: &str = "send-changing";
+/// Fills the volume from such frames, and writes the result in JSON.
+pub(crate) const RECEIVE: &str = "receive";
+/// Does the same from a bare archive.
+pub(crate) const IMPORT: &str = "import";
+
+/// For `revoada task survey MODE FOLDER SINCE_NS`: counts the changed files, and writes the result in JSON.
+pub(crate) const COUNT_CHANGED: &str = "count-changed";
+/// Renews their change times, and writes the same.
+pub(crate) const MARK_CHANGED: &str = "mark-changed";
+/// Deletes device files, syncs the rest, and writes the same.
+pub(crate) const FINISH_RESTORE: &str = "finish-restore";
+/// Syncs the volume's file system, and writes the same.
+pub(crate) const SYNC: &str = "sync";
+
+/// The node cannot reach the files of its engine's volumes.
+#[derive(Debug, thiserror::Error)]
+#[error("only root can access Docker's volumes, and this node runs as another user; run it as root, or use podman")]
+pub(crate) struct VolumesInaccessible;
+
+/// Returns the command that starts this program with root's access to the engine's volumes, or to plain folders.
+pub(crate) fn launcher(program: &Path, engine: Option<&EngineClient>) -> Result<CommandLine, VolumesInaccessible> {
+    let Some(engine) = engine else {
+        return Ok(CommandLine {
+            program: program.to_owned(),
+            env: inherited_environment(),
+            folder: Some("/".into()),
+            ..CommandLine::default()
+        });
+    };
+    if rustix::process::geteuid().is_root() {
+        Ok(CommandLine {
+            program: program.to_owned(),
+            ..engine.command(&[])
+        })
+    } else if engine.is_podman {
+        Ok(engine.command(&["unshare", &program.to_string_lossy()]))
+    } else {
+        Err(VolumesInaccessible)
+    }
+}
+
+pub(crate) fn survey_main(mode: &OsString, folder: &Path, since_ns: &OsString) -> io::Result<()> {
+    let since_ns = since_ns.to_string_lossy().parse().map_err(io::Error::other)?;
+    let result = match mode.to_str() {
+        Some(COUNT_CHANGED) => revoada_volume_archive::count_changed(folder, since_ns),
+        Some(MARK_CHANGED) => revoada_volume_archive::mark_changed(folder, since_ns),
+        Some(FINISH_RESTORE) => revoada_volume_archive::finish_restore(folder),
+        Some(SYNC) => {
+            rustix::fs::syncfs(File::open(folder)?)?;
+            Ok(Default::default())
+        }
+        _ => return Err(io::ErrorKind::InvalidInput.into()),
+    };
+    Ok(serde_json::to_writer(io::stdout(), &result.map_err(io::Error::other)?)?)
+}
+
+pub(crate) fn main(mode: &OsString, folder: &Path) -> io::Result<()> {
+    // The standard library's streams would look for line breaks.
+    let mut input = File::from(io::stdin().as_fd().try_clone_to_owned()?);
+    let mut output = File::from(io::stdout().as_fd().try_clone_to_owned()?);
+    let fill = match mode.to_str() {
+        Some(SEND) => return revoada_volume_archive::send(folder, FileChanges::Refused, &mut output),
+        Some(SEND_CHANGING) => return revoada_volume_archive::send(folder, FileChanges::Allowed, &mut output),
+        Some(RECEIVE) => revoada_volume_archive::receive,
+        Some(IMPORT) => revoada_volume_archive::import,
+        _ => return Err(io::ErrorKind::InvalidInput.into()),
+    };
+    if folder.read_dir()?.next().is_some() {
+        return Err(io::Error::other("the new volume is not empty"));
+    }
+    let result = fill(folder, &mut input).map_err(ArchiveFailure::from);
+    Ok(serde_json::to_writer(output, &result)?)
+}

@@ -1,0 +1,68 @@
+//! A Kubernetes Ingress on its way to the leader, and the leader's answer.
+
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::response::Response;
+use revoada_core::resource::Resource;
+use revoada_jobs_api::{JobsCluster, WorkFailure};
+use revoada_net::task;
+use revoada_scheduler::{
+    AppliedIngress, DEFAULT_NAMESPACE, IngressCommand, NamespacedName, WorkCommand, WorkRefused, WorkState,
+};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use crate::message::read_json;
+
+/// The annotation in which kubectl keeps a copy of the whole resource.
+const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
+
+/// An Ingress, on its way to the leader.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct IngressSubmission {
+    key: NamespacedName,
+    pub ingress: AppliedIngress,
+    /// The leader only says whether it would accept it.
+    pub is_trial: bool,
+}
+
+impl IngressSubmission {
+    /// Returns none for any other resource.
+    pub fn of(resource: &Resource) -> Option<Self> {
+        let (reference, content) = (&resource.reference, &resource.content);
+        if !revoada_routes::is_ingress(&reference.group, &reference.kind) {
+            return None;
+        }
+        let mut annotations = content["metadata"]["annotations"].clone();
+        annotations.as_object_mut().map(|all| all.shift_remove(LAST_APPLIED));
+        let namespace = Some(&*reference.namespace).filter(|namespace| !namespace.is_empty());
+        Some(Self {
+            key: NamespacedName::new(namespace.unwrap_or(DEFAULT_NAMESPACE), &reference.name),
+            ingress: AppliedIngress {
+                group: reference.group.clone(),
+                stored_namespace: reference.namespace.clone(),
+                revision: u64::MAX,
+                document: Arc::new(json!({"metadata": {"annotations": annotations}, "spec": content["spec"]})),
+            },
+            is_trial: true,
+        })
+    }
+
+    /// Answers it on the leader.
+    pub async fn answer(cluster: &dyn JobsCluster, body: Body) -> Result<Response, WorkFailure> {
+        let read = read_json(body)
+            .await
+            .map_err(|error| WorkRefused::Invalid(error.to_string()));
+        let Self { key, ingress, is_trial } = read?;
+        let command = WorkCommand::Ingress(IngressCommand::PutIngress(key, ingress));
+        match is_trial {
+            true => {
+                let (mut trial, now_ns) = (WorkState::clone(&*cluster.newest().await?), cluster.now_ns());
+                task::blocking(move || trial.execute(command, now_ns)).await?
+            }
+            false => cluster.execute(command).await?,
+        };
+        Ok(Response::default())
+    }
+}

@@ -1,0 +1,362 @@
+//! The leader's part: one loop that executes commands, runs the scheduler, and commits what has changed.
+//!
+//! Commands that arrive during a commit share the next one. Readers see only committed states. The loop's memory is dropped
+//! with the lead, and the next leader loads the records, so no other node keeps a second copy of them.
+
+mod agents;
+mod backups;
+mod batch;
+mod fenced_nodes;
+#[cfg(test)]
+mod fixtures;
+mod images;
+mod launches;
+mod long_batch;
+mod network;
+mod probe;
+mod reports;
+mod stale_copy;
+mod term;
+mod untrusted;
+mod upkeep;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use revoada_agent::AgentRole;
+use revoada_core::FeatureLevel;
+use revoada_core::error::ErrorChain;
+use revoada_core::fencing::FenceTiming;
+use revoada_core::keyspace::Revision;
+use revoada_jobs_api::{JobsUnavailable, NomadApi, WorkFailure};
+use revoada_liveness::{LoadedWork, NodeMonitor, TakenWorkStorage, WorkStorage};
+use revoada_mesh::consensus::Consensus;
+use revoada_mesh::keyspace::{EntropySource, WallClock};
+use revoada_net::backoff::Backoff;
+use revoada_net::task;
+use revoada_rpc::NodeRpc;
+use revoada_scheduler::{MirrorCommand, NetworkView, VolumeCommand, WorkCommand, WorkOutcome, WorkState};
+use revoada_store::access::AccessControl;
+use revoada_store::audit::AuditTrail;
+use revoada_store::{Keyspace, KeyspaceError, StoreError};
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::Instant;
+
+pub(crate) use self::agents::connected_allocation;
+pub use self::backups::{JobsLeader, announce_restored_volumes};
+use self::batch::{ExecutedBatch, ExecutedCommand};
+use self::long_batch::LongBatchSignal;
+pub use self::stale_copy::StaleReads;
+pub(crate) use self::term::LeadingTerm;
+use self::term::TermState;
+use self::untrusted::UntrustedShares;
+use self::upkeep::LeaderUpkeep;
+use crate::image_digests::PushedTags;
+use crate::limits::{
+    COMMANDS_PER_COMMIT_MAX, COMMANDS_WAITING_MAX, COMMIT_BYTES_MAX, COMMIT_PAUSE, LEADER_POLL_INTERVAL,
+    LIVENESS_POLL_INTERVAL, LONG_BATCH_AFTER, SILENCE_MIN,
+};
+use crate::roster::WorkRoster;
+
+/// Marks an answer that was made while this node lost the lead.
+pub(crate) const DEPOSED_HEADER: &str = "x-revoada-deposed";
+
+/// The parts of a trusted node that it needs to lead.
+pub struct LeaderSettings {
+    /// Its consensus.
+    pub consensus: Consensus,
+    /// The cluster's keyspace.
+    pub keyspace: Arc<dyn Keyspace>,
+    /// The users.
+    pub access: AccessControl,
+    /// Its audit log.
+    pub audit: AuditTrail,
+    /// The cluster's region.
+    pub region: String,
+    /// The purpose of the cluster's agents.
+    pub role: AgentRole,
+    /// The declared election timeout.
+    pub election_timeout: Duration,
+    /// The time, in milliseconds since 1970.
+    pub clock_ms: WallClock,
+    /// Random bytes.
+    pub entropy: EntropySource,
+    /// The text of `/metrics`.
+    pub metrics: Arc<dyn Fn() -> String + Send + Sync>,
+    /// The tags of the cluster's registry, if the node has one.
+    pub tags: Option<Arc<dyn PushedTags>>,
+    /// Its copy of the jobs for the time in which nobody leads.
+    pub stale: StaleReads,
+}
+
+impl LeaderSettings {
+    pub(crate) fn now_ns(&self) -> u64 {
+        (self.clock_ms)().saturating_mul(1_000_000)
+    }
+
+    /// Returns true if the cluster may have records. Before feature level 7, only one that runs tasks may.
+    fn may_keep_records(&self) -> bool {
+        self.role == AgentRole::Tasks || self.consensus.read(|state| state.feature_level()) >= upkeep::VOLUME_RECORDS
+    }
+
+    /// Returns the Raft term, if this node leads.
+    fn leads_in(&self) -> Option<u64> {
+        let summary = self.consensus.summary();
+        summary.leads.then_some(summary.term)
+    }
+}
+
+type CommandAnswer = oneshot::Sender<Result<WorkOutcome, WorkFailure>>;
+
+/// A command, and the caller who waits for it.
+struct QueuedCommand {
+    command: WorkCommand,
+    answer: Option<CommandAnswer>,
+}
+
+/// Withdraws a term however its loop ends.
+struct PublishedTerm<'a>(&'a watch::Sender<Option<Arc<LeadingTerm>>>);
+
+impl Drop for PublishedTerm<'_> {
+    fn drop(&mut self) {
+        if let Some(term) = self.0.send_replace(None) {
+            term.state.assignments.lock().clear();
+        }
+    }
+}
+
+/// Leads whenever this node leads the Raft group. Runs until it is dropped.
+pub(crate) async fn lead(
+    settings: &Arc<LeaderSettings>,
+    links: &NodeRpc,
+    roster: &Arc<dyn WorkRoster>,
+    published: &watch::Sender<Option<Arc<LeadingTerm>>>,
+) {
+    let (mut pauses, mut waited_for) = (Backoff::new(LEADER_POLL_INTERVAL, 10 * SILENCE_MIN), None);
+    loop {
+        let changes = settings.consensus.changes();
+        let Some(raft_term) = settings.leads_in().filter(|_| settings.may_keep_records()) else {
+            pauses.reset();
+            // A channel that has closed would never wait.
+            tokio::join!(
+                tokio::time::timeout(SILENCE_MIN, changes),
+                tokio::time::sleep(LEADER_POLL_INTERVAL)
+            )
+            .0
+            .ok();
+            continue;
+        };
+        match TermLoop::start(settings, raft_term, (links, roster), waited_for).await {
+            Ok((term, running)) => {
+                pauses.reset();
+                published.send_replace(Some(term));
+                let _published = PublishedTerm(published);
+                waited_for = running.run().await;
+            }
+            Err(error) => {
+                match error {
+                    StoreError::Unavailable(_) | StoreError::OutcomeUnknown(_) => {
+                        tracing::debug!(error = %ErrorChain(&error), "this leader cannot take over the jobs yet");
+                    }
+                    _ => tracing::warn!(error = %ErrorChain(&error), "this leader cannot take over the jobs"),
+                }
+                pauses.wait().await;
+            }
+        }
+    }
+}
+
+/// The loop of one term.
+struct TermLoop {
+    term: Arc<TermState>,
+    commands: mpsc::Receiver<QueuedCommand>,
+    states: watch::Sender<Arc<WorkState>>,
+    /// The state with changes that are not committed.
+    working: WorkState,
+    upkeep: LeaderUpkeep,
+    /// The time at which the scheduler has something to do.
+    due_ns: Option<u64>,
+    /// The last commit was refused, which is logged once.
+    is_refused: bool,
+}
+
+impl TermLoop {
+    async fn start(
+        settings: &Arc<LeaderSettings>,
+        raft_term: u64,
+        (links, roster): (&NodeRpc, &Arc<dyn WorkRoster>),
+        waited_for: Option<Revision>,
+    ) -> Result<(Arc<LeadingTerm>, Self), StoreError> {
+        if settings.consensus.read(|state| state.feature_level()) < FeatureLevel::JOBS {
+            return Err(StoreError::unavailable("the cluster's feature level is too low"));
+        }
+        let timing = FenceTiming::of(settings.election_timeout);
+        let TakenWorkStorage { storage, view } =
+            WorkStorage::take(settings.keyspace.clone(), timing.hold, waited_for).await?;
+        let mut seed = [0; 32];
+        (settings.entropy)(&mut seed).map_err(|error| StoreError::unavailable_because("no random bytes", error))?;
+        let (restored, now_ns) = (storage.restored(&view), settings.now_ns());
+        let places = restored.and_then(|restored| backups::restored_volumes(&view, restored));
+        let has_places = places.is_some();
+        // A snapshot from before the records of volumes gets them at once.
+        let has_records = settings.consensus.read(|state| state.feature_level()) >= upkeep::VOLUME_RECORDS;
+        let enable = has_records.then_some(VolumeCommand::Enable);
+        let after_restore: Vec<_> = enable.into_iter().chain(places.map(VolumeCommand::Restored)).collect();
+        let loading = storage.clone();
+        let loaded = task::blocking(move || loading.take_over(&view, seed, now_ns, after_restore)).await?;
+        let LoadedWork {
+            state: mut working,
+            mut changes,
+        } = loaded;
+        // A recovery without a quorum may have brought back old records of mirrored volumes.
+        let cluster_epoch = settings.consensus.read_versioned(|version, _| version.epoch);
+        let begin = VolumeCommand::Mirror(MirrorCommand::BeginTerm { cluster_epoch });
+        drop(working.execute(WorkCommand::Volume(begin), now_ns));
+        if working.has_changes() {
+            let newer = working.take_changes();
+            changes.retain(|old| newer.iter().all(|new| new.key != old.key));
+            changes.extend(newer);
+        }
+        if !changes.is_empty() && !storage.commit(changes).await? {
+            return Err(StoreError::unavailable("another leader has taken over the jobs"));
+        }
+        if has_places {
+            announce_restored_volumes(&*settings.keyspace, &[]).await?;
+        }
+        let snapshot = working.clone();
+        let network = task::blocking(move || NetworkView::of_cluster(&snapshot)).await;
+        let (sender, commands) = mpsc::channel(COMMANDS_WAITING_MAX);
+        let states = watch::Sender::new(Arc::new(working.clone()));
+        let state = Arc::new(TermState {
+            settings: settings.clone(),
+            links: links.clone(),
+            roster: roster.clone(),
+            raft_term,
+            began: Instant::now(),
+            timing,
+            restored,
+            monitor: parking_lot::Mutex::new(NodeMonitor::new(settings.election_timeout, storage.hold())),
+            storage,
+            commands: sender,
+            batches: LongBatchSignal::new(LONG_BATCH_AFTER),
+            states: states.subscribe(),
+            keys: parking_lot::Mutex::default(),
+            untrusted: UntrustedShares::default(),
+            assignments: parking_lot::Mutex::default(),
+            network: watch::Sender::new(network),
+        });
+        let api = NomadApi::start(state.clone(), settings.audit.clone(), settings.access.clone());
+        let running = Self {
+            upkeep: LeaderUpkeep::new(state.clone(), &working),
+            term: state.clone(),
+            commands,
+            states,
+            working,
+            due_ns: Some(0),
+            is_refused: false,
+        };
+        Ok((Arc::new(LeadingTerm { state, api }), running))
+    }
+
+    /// Runs until this node no longer leads. If it ends because the leases from before a restore have run out, it returns the
+    /// revision of that restore for the next term.
+    async fn run(mut self) -> Option<Revision> {
+        let (mut batch, mut waited_for) = (Vec::new(), None);
+        while self.term.is_current() {
+            if self.term.restored.is_some() && self.term.began.elapsed() >= self.term.fence_silence() {
+                waited_for = self.term.restored;
+                break;
+            }
+            let now_ns = self.term.settings.now_ns();
+            // First in the batch: they hold for the state as it is now.
+            let own = self.upkeep.commands(&self.working, now_ns).into_iter();
+            batch.splice(..0, own.map(|command| QueuedCommand { command, answer: None }));
+            let is_due = self.due_ns.is_some_and(|due_ns| due_ns <= now_ns) || self.working.is_clock_set_back(now_ns);
+            if (is_due || !batch.is_empty()) && !self.commit(&mut batch, now_ns).await {
+                break;
+            }
+            if !batch.is_empty() {
+                continue;
+            }
+            let until_due = self
+                .due_ns
+                .map(|due_ns| due_ns.saturating_sub(self.term.settings.now_ns()));
+            let pause = until_due.map_or(LIVENESS_POLL_INTERVAL, |pause| {
+                LIVENESS_POLL_INTERVAL.min(Duration::from_nanos(pause))
+            });
+            tokio::select! {
+                _ = self.commands.recv_many(&mut batch, COMMANDS_PER_COMMIT_MAX) => {}
+                () = self.upkeep.probed() => {}
+                () = tokio::time::sleep(pause) => {}
+            }
+        }
+        self.commands.close();
+        while let Ok(queued) = self.commands.try_recv() {
+            batch.push(queued);
+        }
+        for answer in batch.into_iter().filter_map(|queued| queued.answer) {
+            drop(answer.send(Err(JobsUnavailable.into())));
+        }
+        waited_for
+    }
+
+    /// Executes and commits a batch, and leaves in it what has no room. Returns false if the term has ended.
+    async fn commit(&mut self, batch: &mut Vec<QueuedCommand>, now_ns: u64) -> bool {
+        let (state, before, commands) = (
+            self.working.clone(),
+            self.states.borrow().clone(),
+            std::mem::take(batch),
+        );
+        let mut network = self.term.network.borrow().clone();
+        let executing = self.term.batches.execute(move || {
+            let executed = ExecutedBatch::of(state, commands, now_ns, COMMIT_BYTES_MAX);
+            let network = network.follow(&before, &executed.state).then_some(network);
+            (executed.state.reassigned_since(&before), network, executed)
+        });
+        let (reassigned, network, executed) = executing.await;
+        let ExecutedBatch {
+            state,
+            results,
+            deferred,
+            due_ns,
+            changes,
+        } = executed;
+        *batch = deferred;
+        let has_changes = !changes.is_empty();
+        let committed = match has_changes {
+            true => self.term.storage.commit(changes).await,
+            // A refusal is a read.
+            false if results.iter().any(|one| one.answer.is_some()) => Ok(self.term.confirm().await.is_ok()),
+            false => Ok(true),
+        };
+        let failure = match committed {
+            Ok(true) => None,
+            Ok(false) | Err(KeyspaceError::Unavailable { .. }) => Some(JobsUnavailable.into()),
+            Err(KeyspaceError::OutcomeUnknown { .. }) => Some(WorkFailure::OutcomeUnknown),
+            Err(error) => Some(WorkFailure::NotStored(ErrorChain(&error).to_string())),
+        };
+        if failure.is_none() {
+            if has_changes {
+                if let Some(network) = network {
+                    self.term.network.send_replace(network);
+                }
+                let before = self.states.send_replace(Arc::new(state.clone()));
+                self.upkeep.follow(&before, &state);
+                self.term.reassign(&reassigned);
+            }
+            (self.working, self.due_ns, self.is_refused) = (state, due_ns, false);
+        }
+        for ExecutedCommand { answer, result } in results {
+            let result = failure.clone().map_or(result, Err);
+            drop(answer.map(|answer| answer.send(result)));
+        }
+        let Some(WorkFailure::NotStored(why)) = &failure else {
+            return failure.is_none();
+        };
+        if !std::mem::replace(&mut self.is_refused, true) {
+            tracing::warn!(why, "the scheduler cannot commit its changes");
+        }
+        tokio::time::sleep(COMMIT_PAUSE).await;
+        true
+    }
+}

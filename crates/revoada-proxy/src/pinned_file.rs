@@ -1,1 +1,0 @@
-../../../testing/pinned_file.rs
