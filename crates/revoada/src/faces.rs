@@ -5,10 +5,10 @@ use std::sync::Arc;
 use axum::Router;
 use axum::http::Extensions;
 use futures::FutureExt as _;
-use revoada_api::etcd::{AutoCompaction, CertificateName, EtcdFace, EtcdOptions, NodeOperator};
-use revoada_api::native::{Failure, NativeFace, boot_failed};
+use revoada_api::{Failure, NativeFace, boot_failed};
 use revoada_core::error::ErrorKind;
 use revoada_core::keyspace::KeyspaceView;
+use revoada_etcd_server::{AutoCompaction, CertificateName, EtcdFace, EtcdOptions, NodeOperator};
 use revoada_host::config::{CompactionRule, EtcdBounds, Quota};
 use revoada_host::{ApiContext, EtcdApiContext, EtcdRequestHandler, NodeApis, PeerCertificate};
 use revoada_store::KeyspaceRoom;
@@ -73,7 +73,7 @@ impl NodeApis for NativeFaces {
     }
 
     fn room(&self, bounds: &EtcdBounds, keys: &KeyspaceView) -> KeyspaceRoom {
-        revoada_api::etcd::room(keys, &within(self.etcd.clone(), bounds))
+        revoada_etcd_server::room(keys, &within(self.etcd.clone(), bounds))
     }
 
     fn unavailable(&self, what: &str, causes: Vec<String>) -> Router {

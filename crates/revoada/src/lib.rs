@@ -34,7 +34,6 @@ pub use revoada_store as store;
 pub use backends::{Bridges, open_declared};
 pub use cluster::{Cluster, ClusterBackend, ClusterBuilder, ClusterRuntimeError};
 pub use faces::NativeFaces;
-pub use revoada_api::etcd::{AutoCompaction, EtcdOptions, SERVED_AS as ETCD_VERSION};
 #[cfg(feature = "containers")]
 pub use revoada_bridges::containers::{SupervisedSystemdBackend, SupervisedSystemdConfig};
 #[cfg(feature = "etcd")]
@@ -52,6 +51,7 @@ pub use revoada_core::declaration::{
 };
 pub use revoada_core::resource::{Resource, ResourceFormat, ResourceRef};
 pub use revoada_core::topology::{Cluster3MNW, MeshAllPeers, Pair, Phalanx, Quorum3M, Solo, TopologyStrategy};
+pub use revoada_etcd_server::{AutoCompaction, EtcdOptions, SERVED_AS as ETCD_VERSION};
 pub use revoada_mesh::keyspace::RaftBackend;
 pub use revoada_store::admin::HealthReport as ClusterHealth;
 pub use revoada_store::{FolderBackend, FolderConfig, MemoryBackend, StoreBackend};

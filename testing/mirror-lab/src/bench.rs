@@ -11,8 +11,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
-use revoada_net::process_stat::ProcessStat;
 use revoada_net::random::insecure_random_u64;
+use revoada_system::process_stat::ProcessStat;
 use rustix::process::Signal;
 
 use crate::cluster::{Cluster, Disks};

@@ -11,7 +11,7 @@ use std::thread::{self, JoinHandle};
 
 use anyhow::{Context as _, Result, ensure};
 use parking_lot::Mutex;
-use revoada_net::search_path::find_program;
+use revoada_system::search_path::find_program;
 use rustix::process::{Pid, Signal};
 
 use crate::tools;

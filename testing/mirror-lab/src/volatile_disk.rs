@@ -19,8 +19,8 @@ use fuser::{
     OpenFlags, ReplyAttr, ReplyData, ReplyEmpty, ReplyOpen, ReplyWrite, Request, Session, SessionACL, WriteFlags,
 };
 use parking_lot::Mutex;
-use revoada_net::mount_table::MountTable;
 use revoada_net::random::insecure_random_u64;
+use revoada_system::mount_table::MountTable;
 use rustix::mount::MountFlags;
 
 use crate::tools;

@@ -35,7 +35,10 @@ const PARTS: &[(&str, &[&str])] = &[
         "links between nodes, with TLS",
         &["revoada_mesh", "tokio_rustls", "rustls", "ring", "chitchat"],
     ),
-    ("native API (frames, HTTP)", &["revoada_api", "hyper", "revoada"]),
+    (
+        "native API (frames, HTTP)",
+        &["revoada_api", "revoada_etcd_server", "hyper", "revoada"],
+    ),
     // Hand-written assembly has no stack that would name its caller.
     ("BLAKE3, for all callers", &["_blake3", "blake3"]),
 ];

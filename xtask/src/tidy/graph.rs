@@ -18,17 +18,15 @@ const BLOCK: &str = "<!-- crate-graph -->";
 const ALLOWED: &[(&str, &[&str])] = &[
     ("revoada-attest", &[]),
     ("revoada-core", &["revoada-attest"]),
-    ("revoada-net", &["revoada-mesh"]),
-    ("revoada-supervise", &["revoada-core", "revoada-net", "test-machines"]),
+    ("revoada-net", &["revoada-system"]),
+    (
+        "revoada-supervise",
+        &["revoada-core", "revoada-net", "revoada-system", "test-machines"],
+    ),
+    ("revoada-system", &[]),
     (
         "revoada-api",
-        &[
-            "revoada-client",
-            "revoada-core",
-            "revoada-etcd-proto",
-            "revoada-net",
-            "revoada-store",
-        ],
+        &["revoada-client", "revoada-core", "revoada-net", "revoada-store"],
     ),
     (
         "revoada-host",
@@ -50,11 +48,18 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "revoada-store",
             "revoada-supervise",
             "revoada-switch-peers",
+            "revoada-system",
         ],
     ),
     (
         "revoada-mesh",
-        &["revoada-attest", "revoada-core", "revoada-net", "revoada-store"],
+        &[
+            "revoada-attest",
+            "revoada-core",
+            "revoada-net",
+            "revoada-store",
+            "revoada-system",
+        ],
     ),
     (
         "revoada-node",
@@ -84,7 +89,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "revoada-store",
         ],
     ),
-    ("revoada-store", &["revoada-core", "revoada-net"]),
+    ("revoada-store", &["revoada-core"]),
     (
         "revoada-web",
         &[
@@ -108,6 +113,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "revoada-scheduler",
             "revoada-supervise",
             "revoada-switch",
+            "revoada-system",
             "revoada-volume-archive",
             "test-machines",
         ],
@@ -127,6 +133,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "revoada-rpc",
             "revoada-scheduler",
             "revoada-store",
+            "revoada-system",
         ],
     ),
     (
@@ -154,9 +161,9 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ),
     (
         "revoada-certificates",
-        &["revoada-core", "revoada-net", "test-machines"],
+        &["revoada-core", "revoada-net", "revoada-system", "test-machines"],
     ),
-    ("revoada-floating", &["revoada-net", "test-machines"]),
+    ("revoada-floating", &["revoada-net", "revoada-system", "test-machines"]),
     (
         "revoada-ingress",
         &[
@@ -174,12 +181,13 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "revoada-rpc",
             "revoada-scheduler",
             "revoada-store",
+            "revoada-system",
             "test-machines",
         ],
     ),
-    ("revoada-proxy", &["revoada-net", "test-machines"]),
+    ("revoada-proxy", &["revoada-net", "revoada-system", "test-machines"]),
     ("revoada-routes", &[]),
-    ("revoada-switch", &["revoada-net", "test-machines"]),
+    ("revoada-switch", &["revoada-net", "revoada-system", "test-machines"]),
     (
         "revoada-switch-peers",
         &[
@@ -207,6 +215,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "revoada-rpc",
             "revoada-scheduler",
             "revoada-store",
+            "revoada-system",
         ],
     ),
     (
@@ -217,10 +226,14 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "revoada-mesh",
             "revoada-net",
             "revoada-store",
+            "revoada-system",
         ],
     ),
     ("revoada-mirror", &[]),
-    ("revoada-mirror-engine", &["revoada-mirror", "revoada-net"]),
+    (
+        "revoada-mirror-engine",
+        &["revoada-mirror", "revoada-net", "revoada-system"],
+    ),
     (
         "revoada-registry",
         &[
@@ -231,7 +244,10 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "test-machines",
         ],
     ),
-    ("revoada-restic", &["revoada-core", "revoada-net", "revoada-supervise"]),
+    (
+        "revoada-restic",
+        &["revoada-core", "revoada-supervise", "revoada-system"],
+    ),
     ("revoada-volume-archive", &[]),
     (
         "revoada-kubernetes",
@@ -244,10 +260,15 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "revoada-node",
             "revoada-store",
             "revoada-supervise",
+            "revoada-system",
         ],
     ),
-    ("revoada-kubernetes-release", &["revoada-net"]),
+    ("revoada-kubernetes-release", &["revoada-net", "revoada-system"]),
     ("revoada-etcd-proto", &[]),
+    (
+        "revoada-etcd-server",
+        &["revoada-core", "revoada-etcd-proto", "revoada-net", "revoada-store"],
+    ),
     (
         "revoada-bridges",
         &[
@@ -255,10 +276,14 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "revoada-etcd-proto",
             "revoada-net",
             "revoada-store",
+            "revoada-system",
             "test-machines",
         ],
     ),
-    ("revoada-client", &["revoada-core", "revoada-net", "revoada-store"]),
+    (
+        "revoada-client",
+        &["revoada-core", "revoada-net", "revoada-store", "revoada-system"],
+    ),
     (
         "revoada",
         &[
@@ -272,6 +297,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "revoada-content",
             "revoada-core",
             "revoada-etcd-proto",
+            "revoada-etcd-server",
             "revoada-floating",
             "revoada-host",
             "revoada-ingress",
@@ -284,6 +310,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "revoada-scheduler",
             "revoada-sim",
             "revoada-store",
+            "revoada-system",
             "revoada-volume-archive",
             "revoada-web",
             "test-machines",
@@ -296,6 +323,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "revoada-mirror",
             "revoada-mirror-engine",
             "revoada-net",
+            "revoada-system",
             "test-machines",
         ],
     ),

@@ -100,7 +100,7 @@ const RULES: &[ForbiddenNamesRule] = &[
         why: "a store depends on no protocol",
     },
     ForbiddenNamesRule {
-        below: &["crates/cluster/api/"],
+        below: &["crates/cluster/api/", "crates/etcd/etcd-server/"],
         but: None,
         but_tests: true,
         names: &["TcpListener", "UnixListener"],

@@ -37,7 +37,7 @@ use self::revocation::ReloadingRevocations;
 use self::roots_file::ReloadingRoots;
 pub use self::verifier::{AllowedNames, NODE_ISSUER};
 use self::verifier::{ClientCertificateVerifier, ServerCertificateVerifier, TrustedCertificates};
-use crate::durable_file::{self, FileReaders};
+use revoada_system::durable_file::{self, FileReaders};
 
 const DAY: Duration = Duration::from_secs(86_400);
 

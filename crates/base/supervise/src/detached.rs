@@ -13,8 +13,8 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use revoada_core::limits;
-use revoada_net::durable_file::{DurableFile, FileReaders};
-use revoada_net::process_stat::{ProcessStat, boot_id};
+use revoada_system::durable_file::{DurableFile, FileReaders};
+use revoada_system::process_stat::{ProcessStat, boot_id};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};

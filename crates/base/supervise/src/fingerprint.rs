@@ -4,7 +4,7 @@ use std::fs;
 use std::io;
 use std::path::PathBuf;
 
-use revoada_net::file_stamp::FileStamp;
+use revoada_system::file_stamp::FileStamp;
 
 use super::FoundBinary;
 

@@ -7,8 +7,8 @@ use std::fs;
 use std::io;
 use std::net::SocketAddr;
 
-use revoada_net::process_stat::ProcessStat;
-use revoada_net::socket_table::listening_sockets;
+use revoada_system::process_stat::ProcessStat;
+use revoada_system::socket_table::listening_sockets;
 
 /// Returns a process that listens on `address` and is neither `own` nor a descendant, which a wrapper script would have
 /// started. None if there is none, or if this user may not see the files of `own`. Blocks.

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 
-use revoada_net::task;
 use revoada_store::{MirrorKeyspace, OpenFolderError, StoreError};
+use revoada_system::task;
 use serde_json::json;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use revoada_core::declaration::ContainerRuntime;
-use revoada_net::search_path::find_program;
+use revoada_system::search_path::find_program;
 
 use super::translate::setting::{EngineProgram, PodFolders};
 use crate::systemd::manager::SystemdBus;

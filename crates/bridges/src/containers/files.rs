@@ -9,7 +9,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, PermissionsExt as _, chown, fchown};
 use std::path::{Path, PathBuf};
 
-use revoada_net::durable_file::{DurableFile, FileReaders};
+use revoada_system::durable_file::{DurableFile, FileReaders};
 
 use super::translate::{HostEntry, PlannedFile, PodPlan};
 

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use revoada_core::error::ErrorChain;
 use revoada_net::backoff::Backoff;
-use revoada_net::task;
 use revoada_store::StoreError;
+use revoada_system::task;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::reconcile::pods_with_units;

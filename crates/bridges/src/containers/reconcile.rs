@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use revoada_core::resource::{Resource, ResourceRef};
-use revoada_net::task;
+use revoada_system::task;
 use serde_json::{Value, json};
 
 use super::engine::EngineError;

@@ -15,10 +15,10 @@ use parking_lot::Mutex;
 use revoada_core::keyspace::{KeyRange, RangeQuery};
 use revoada_core::limits::RESTORE_REVISION_MAX;
 use revoada_core::resource::{RESOURCE_PREFIX, Resource, ResourceRef, content_digest, key, parse_key, stored};
-use revoada_net::durable_file::{self, FileReaders};
 use revoada_store::{
     ApplyRequest, FolderBackend, FolderConfig, Keyspace as _, OpenFolderError, StoreBackend as _, StoreError,
 };
+use revoada_system::durable_file::{self, FileReaders};
 use serde_json::{Value, json};
 
 use crate::limits::CONTAINERS_REVISIONS_AHEAD;

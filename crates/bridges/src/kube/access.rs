@@ -20,10 +20,10 @@ use kube::client::{AuthError, Body, Client, ConfigExt as _};
 use kube::config::{AuthInfo, Config, Kubeconfig, KubeconfigError};
 use parking_lot::Mutex;
 use revoada_core::error::ErrorChain;
-use revoada_net::file_stamp::FileStamp;
 use revoada_net::tls::{
     TlsError, certificates, client_certificate, server_verifier, server_verifier_of, server_verifier_of_system,
 };
+use revoada_system::file_stamp::FileStamp;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use secrecy::ExposeSecret;

@@ -10,7 +10,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-use revoada_net::durable_file::sync_folder;
+use revoada_system::durable_file::sync_folder;
 use tempfile::TempPath;
 
 use super::units::{UnitFile, UnitFileError, UnitFileOwnership, UnitFolder, disk, folder_of};

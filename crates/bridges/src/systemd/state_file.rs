@@ -15,7 +15,7 @@ use std::path::Path;
 
 use parking_lot::Mutex;
 use revoada_core::keyspace::Revision;
-use revoada_net::durable_file::{self, FileReaders};
+use revoada_system::durable_file::{self, FileReaders};
 
 use crate::limits::SYSTEMD_REVISIONS_AHEAD;
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use axum::Router;
 use futures::{StreamExt as _, TryStreamExt as _};
-use revoada_api::native::frames::{FRAME_HEADER_BYTES, serve};
+use revoada_api::frames::{FRAME_HEADER_BYTES, serve};
 use revoada_client::message::{
     ApplyDocuments, DeleteResource, Document, GetResource, LineType, ListResources, Target, WatchResources,
 };

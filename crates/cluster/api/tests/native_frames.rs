@@ -8,11 +8,11 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use proptest::prelude::*;
-use revoada_api::native::frames::{
+use revoada_api::frames::{
     Answer, CONNECTION_ID, Call, FrameError, FrameReader, FrameRequest, FrameResponse, FramedCallHandler,
     FramedConnectionEnd, append, decode, serve,
 };
-use revoada_api::native::message::{DeletedResource, GetResource, GotResource, Target};
+use revoada_api::message::{DeletedResource, GetResource, GotResource, Target};
 use revoada_core::error::ErrorKind;
 use revoada_core::limits::{FRAME_ANSWERS_BYTES_MAX, FRAME_BYTES_MAX, FRAME_REQUESTS_IN_FLIGHT_MAX};
 use revoada_core::resource::ResourceFormat;

@@ -9,9 +9,9 @@ use async_trait::async_trait;
 use revoada_core::{Digest, FeatureLevel};
 use revoada_mesh::consensus::Consensus;
 use revoada_mesh::keyspace::{EntropySource, RaftKeyspace, WallClock};
-use revoada_net::durable_file::{self, FileReaders};
 use revoada_node::api_token::ApiTokenInForce;
 use revoada_store::access::{AccessControl, AccessFileWrite, AccessSurroundings};
+use revoada_system::durable_file::{self, FileReaders};
 
 use crate::options::NodeOptions;
 

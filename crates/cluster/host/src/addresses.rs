@@ -17,11 +17,11 @@ use revoada_attest::NodeId;
 use revoada_core::limits;
 use revoada_mesh::addresses::OwnAddress;
 use revoada_mesh::transport::NodeTransport;
-use revoada_net::ipv6_table::{self, Ipv6InterfaceAddress};
-use revoada_net::route_table::{self, Ipv4Route};
 use revoada_node::contacts::SeedSource;
 use revoada_node::member::ClusterMember;
 use revoada_node::untrusted::UntrustedNode;
+use revoada_system::ipv6_table::{self, Ipv6InterfaceAddress};
+use revoada_system::route_table::{self, Ipv4Route};
 use tokio::time::MissedTickBehavior;
 
 use crate::config::{NodeConfig, SeedName, SeedNodes};

@@ -8,7 +8,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use revoada_core::declaration::UpstreamRegistry;
-use revoada_net::durable_file::{self, FileReaders};
+use revoada_system::durable_file::{self, FileReaders};
 
 const MARK: &str = "# Written by revoada. Delete this line to keep your changes.\n";
 /// The folder with containerd's settings for each registry, from the root.

@@ -73,13 +73,13 @@ pub use revoada_kubernetes::{
 pub use revoada_mesh::keyspace::EntropySource;
 pub use revoada_mesh::log::{RaftLogOptions, ScriptedFaults};
 pub use revoada_net::tls;
-pub use revoada_net::unix_socket::connect as connect_control;
 pub use revoada_store::admin::kubernetes::{
     AuthorityStatus, CERTS_PATH, CertsChange, CertsStatus, CertsWanted, KUBECONFIG_PATH, KUBERNETES_ASIDE_PATH,
     KUBERNETES_NODES_PATH, KubeconfigWanted, PodsLeft,
 };
 pub use revoada_supervise::guard;
 pub use revoada_supervise::{LogPart, LogPosition, log_begin, log_part};
+pub use revoada_system::unix_socket::connect as connect_control;
 pub use roster::{ElectionTiming, EtcdMemberSettings};
 pub use served::{unserved, unserved_content};
 

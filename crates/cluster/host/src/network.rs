@@ -78,7 +78,7 @@ pub(crate) async fn settings(
         listen,
     };
     Ok(NetworkSettings {
-        switch: revoada_net::task::blocking(move || SwitchHandle::open(switch)).await,
+        switch: revoada_system::task::blocking(move || SwitchHandle::open(switch)).await,
         rpc: rpc.clone(),
         roster,
         is_trusted: false,

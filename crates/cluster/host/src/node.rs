@@ -24,9 +24,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::RwLock;
-use revoada_net::durable_file::{self, FileReaders};
 use revoada_store::locked_file::LockedFile;
 use revoada_store::{ClusterAdmin, StoreBackend};
+use revoada_system::durable_file::{self, FileReaders};
 use tokio_util::sync::CancellationToken;
 
 use backend::KeptMemory;

@@ -7,7 +7,7 @@ use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::encoding::text::encode_registry;
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
-use revoada_net::process_stat::ProcessStat;
+use revoada_system::process_stat::ProcessStat;
 
 /// Returns the metrics `process_*` in Prometheus' text format, without those that cannot be read. The text has no end
 /// marker, so more metrics can follow.

@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use revoada_net::durable_file;
+use revoada_system::durable_file;
 
 use self::reclaimer::SpaceReclaimer;
 

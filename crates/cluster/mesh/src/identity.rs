@@ -9,7 +9,7 @@ use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use revoada_attest::NodeKey;
-use revoada_net::durable_file::DurableFile;
+use revoada_system::durable_file::DurableFile;
 
 /// A key file cannot be used.
 #[derive(Debug, thiserror::Error)]

@@ -1,7 +1,7 @@
 //! Makes the name of a new file or folder durable.
 //!
 //! A name is stored in the parent folder, so a sync of the file does not cover it. Rejected:
-//! `revoada_net::durable_file`, which would bring TLS and HTTP into this crate.
+//! `revoada_system::durable_file`, which would bring TLS and HTTP into this crate.
 
 use std::fs::File;
 use std::io;

@@ -15,11 +15,11 @@ use revoada_core::fencing::{BootTime, FenceTiming};
 use revoada_liveness::state_without_runner;
 use revoada_net::backoff::Backoff;
 use revoada_net::byte_stream::ByteStream;
-use revoada_net::task;
 use revoada_scheduler::{
     Allocation, AllocationState, JobVersion, MirrorReport, NetworkChange, NetworkView, NodeAssignment, NodeFingerprint,
     VolumeReport, VolumeSizes, WorkId,
 };
+use revoada_system::task;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;

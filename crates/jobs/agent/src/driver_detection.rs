@@ -4,8 +4,8 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
-use revoada_net::task;
 use revoada_scheduler::{MachineCheck, MachineCheckState, NodeFingerprint};
+use revoada_system::task;
 use tokio::sync::oneshot;
 
 use crate::allocation::AgentShared;

@@ -11,9 +11,9 @@ use std::os::unix::fs::MetadataExt as _;
 use std::time::Duration;
 
 use revoada_net::backoff::Backoff;
-use revoada_net::durable_file::{self, FileReaders};
-use revoada_net::task;
 use revoada_scheduler::{MachineCheck, MachineCheckFile, MachineCheckState, NodeFingerprint};
+use revoada_system::durable_file::{self, FileReaders};
+use revoada_system::task;
 use tokio::sync::watch;
 
 use self::trials::{MachineTrial, TRIALS};

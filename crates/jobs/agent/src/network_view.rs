@@ -10,9 +10,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use revoada_net::durable_file::{self, FileReaders};
-use revoada_net::task;
 use revoada_scheduler::{NetworkChange, NetworkView};
+use revoada_system::durable_file::{self, FileReaders};
+use revoada_system::task;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 

@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use revoada_core::error::ErrorChain;
 use revoada_net::random::random_bytes;
-use revoada_net::task;
 use revoada_scheduler::{Allocation, META_IMAGE_VOLUMES, NodeAssignment, StringMap, TaskGroup, TaskSpec, WorkId};
+use revoada_system::task;
 use serde_json::json;
 use tokio::sync::watch;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 
-use revoada_net::process_stat::{self, ProcessStat};
+use revoada_system::process_stat::{self, ProcessStat};
 use rustix::process::{Pid, Signal, kill_process};
 use serde::{Deserialize, Serialize};
 

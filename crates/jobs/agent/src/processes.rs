@@ -8,8 +8,8 @@ use std::os::fd::AsFd as _;
 use std::path::{Component, Path, PathBuf};
 
 use async_trait::async_trait;
-use revoada_net::task;
 use revoada_scheduler::StringMap;
+use revoada_system::task;
 use rustix::fs::{CWD, FileType, Mode, OFlags};
 use rustix::thread::CapabilitySet;
 use serde_json::Value;

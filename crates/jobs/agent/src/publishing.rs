@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use revoada_net::task;
 use revoada_scheduler::{NamespacedName, NodeAssignment, VolumeHolder, VolumeStatus};
+use revoada_system::task;
 use tokio::time::Instant;
 
 use crate::agent::NodeAgent;

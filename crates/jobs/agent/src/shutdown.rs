@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use revoada_core::error::ErrorChain;
-use revoada_net::task;
 use revoada_scheduler::{CopyDuty, CopyOrder, WorkId};
+use revoada_system::task;
 use tokio::time::timeout;
 
 use crate::allocation::{AgentShared, AllocationRunner};

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use revoada_net::random::random_bytes;
-use revoada_net::task;
 use revoada_scheduler::{Allocation, NamespacedName, StandbyGroup, StringMap, WorkId};
+use revoada_system::task;
 use tokio::time::Instant;
 
 use crate::allocation::AgentShared;

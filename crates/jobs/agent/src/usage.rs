@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use parking_lot::Mutex;
-use revoada_net::task;
 use revoada_scheduler::{MeasuredMachine, MeasuredTask, USAGE_STEP, WorkId};
+use revoada_system::task;
 use tokio::time::{Instant, sleep, timeout};
 
 use self::machine::MachineReading;

@@ -6,10 +6,10 @@ use axum::body::Body;
 use axum::response::Response;
 use revoada_core::resource::Resource;
 use revoada_jobs_api::{JobsCluster, WorkFailure};
-use revoada_net::task;
 use revoada_scheduler::{
     AppliedIngress, DEFAULT_NAMESPACE, IngressCommand, NamespacedName, WorkCommand, WorkRefused, WorkState,
 };
+use revoada_system::task;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 

@@ -13,7 +13,6 @@ use revoada_core::access::{AccessRequest, AccessSubject, AccessVerb, GROUP, HOST
 use revoada_core::resource::{KindSelector, Resource, ResourceRef};
 use revoada_core::versions::{Authorship, RecordedVersion};
 use revoada_jobspec::{JobTarget, PodJob, PodSupport, ReferencedDocuments, admit_job, host_options, job_of_resource};
-use revoada_net::task;
 use revoada_scheduler::JobResource;
 use revoada_store::access::AccessControl;
 use revoada_store::versions::ResourceVersions;
@@ -22,6 +21,7 @@ use revoada_store::{
     ReadOptions, ResourcePage, RestoreResult, SnapshotResult, StoreBackend, StoreError, StoredResource, WatchRequest,
     WatchStream,
 };
+use revoada_system::task;
 
 use crate::ingress_submission::IngressSubmission;
 use crate::leader::LeaderSettings;

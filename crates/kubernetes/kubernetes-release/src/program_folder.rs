@@ -16,7 +16,7 @@ use std::io;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-use revoada_net::durable_file::{self, FileReaders};
+use revoada_system::durable_file::{self, FileReaders};
 use serde::{Deserialize, Serialize};
 
 use crate::checksums::FileDigests;

@@ -7,8 +7,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use revoada_net::search_path::is_program;
-use revoada_net::task;
+use revoada_system::search_path::is_program;
+use revoada_system::task;
 use serde_json::Value;
 use tokio::time::sleep;
 

@@ -10,7 +10,7 @@ use std::time::SystemTime;
 use parking_lot::Mutex;
 use rcgen::KeyPair;
 use revoada_core::limits;
-use revoada_net::durable_file::{DurableFile, FileReaders};
+use revoada_system::durable_file::{DurableFile, FileReaders};
 
 use super::flags::{self, KEYS, KubernetesAddresses};
 use super::keys::{ADMINISTRATORS, CertificateAuthority, CertificateSubject, KeysError, KubernetesKeys};

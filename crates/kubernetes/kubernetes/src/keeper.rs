@@ -24,7 +24,7 @@ use revoada_core::roles::NodeRecord;
 use revoada_core::timestamp::{Timestamp, milliseconds};
 use revoada_mesh::consensus::{Consensus, LinearizableReadError, ProposeError};
 use revoada_mesh::runtime::Runtime;
-use revoada_net::task;
+use revoada_system::task;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;

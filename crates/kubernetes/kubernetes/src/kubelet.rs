@@ -16,9 +16,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::Mutex;
 use revoada_core::limits;
 use revoada_core::payloads::ProgramState;
-use revoada_net::durable_file::{DurableFile, FileReaders};
-use revoada_net::file_stamp::FileStamp;
 use revoada_supervise::FoundBinary;
+use revoada_system::durable_file::{DurableFile, FileReaders};
+use revoada_system::file_stamp::FileStamp;
 use tokio::time::sleep;
 
 use super::KubernetesHost;

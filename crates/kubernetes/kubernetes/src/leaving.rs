@@ -13,9 +13,9 @@ use std::time::Duration;
 
 use revoada_attest::NodeId;
 use revoada_core::limits;
-use revoada_net::socket_table::listening_sockets;
 use revoada_supervise::guard::{GuardFolder, PodGroups, PodVolumes};
 use revoada_supervise::stop_detached;
+use revoada_system::socket_table::listening_sockets;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 

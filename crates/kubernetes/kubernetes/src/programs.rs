@@ -17,9 +17,9 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use revoada_core::declaration::{DeclarationFinding, FabricFace, FaceSpec, FindingCode};
 use revoada_core::payloads::{KUBE_APISERVER, KUBE_CONTROLLER_MANAGER, KUBE_SCHEDULER, payloads};
-use revoada_net::file_stamp::FileStamp;
-use revoada_net::search_path::{find_program, is_program};
 use revoada_supervise::FoundBinary;
+use revoada_system::file_stamp::FileStamp;
+use revoada_system::search_path::{find_program, is_program};
 use rustix::process::{Pid, Signal, kill_process_group};
 
 const PATH: &str = "face.programs";

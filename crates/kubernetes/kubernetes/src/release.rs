@@ -14,7 +14,7 @@ use revoada_core::error::ErrorKind;
 use revoada_core::keyspace::Revision;
 use revoada_core::payloads::ProgramState;
 use revoada_kubernetes_release::{KubernetesRelease, ProgramFolder, ProgramFolderError, ReleaseFile};
-use revoada_net::task;
+use revoada_system::task;
 
 use super::{KubernetesHost, in_full};
 

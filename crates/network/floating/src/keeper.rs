@@ -11,7 +11,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use revoada_net::random::insecure_random_u64;
-use revoada_net::unix_socket::ShortSocketPath;
+use revoada_system::unix_socket::ShortSocketPath;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
-use revoada_net::unix_socket;
+use revoada_system::unix_socket;
 use rustix::process::{Signal, kill_process};
 use tokio::process::Command;
 use tokio::time::{Instant, sleep, timeout};

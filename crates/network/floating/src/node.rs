@@ -6,8 +6,8 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use revoada_net::durable_file::{self, FileReaders};
-use revoada_net::task;
+use revoada_system::durable_file::{self, FileReaders};
+use revoada_system::task;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;

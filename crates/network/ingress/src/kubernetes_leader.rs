@@ -12,7 +12,7 @@ use futures::StreamExt as _;
 use futures::stream::select_all;
 use revoada_certificates::TlsSecret;
 use revoada_core::error::ErrorChain;
-use revoada_net::task;
+use revoada_system::task;
 use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};

@@ -7,10 +7,10 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use revoada_core::error::ErrorChain;
 use revoada_core::resource::{self, ResourceRef};
-use revoada_net::task;
 use revoada_scheduler::{
     Allocation, IngressCommand, NamespacedName, RouteRecord, WorkCommand, WorkId, WorkNode, WorkState,
 };
+use revoada_system::task;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 

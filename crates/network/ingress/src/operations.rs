@@ -6,11 +6,11 @@ use std::sync::Arc;
 use axum::body::Body;
 use revoada_core::error::ErrorKind;
 use revoada_jobs::WorkFailure;
-use revoada_net::task;
 use revoada_routes::OwnerKind;
 use revoada_scheduler::{
     IngressCommand, IngressRecord, JobRecord, PortProtocol, WorkCommand, WorkId, WorkNode, WorkState, route_owner,
 };
+use revoada_system::task;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 

@@ -102,7 +102,7 @@ impl ControlConnection {
     /// # Errors
     /// No process listens there.
     pub async fn connect(path: &Path) -> io::Result<Self> {
-        revoada_net::unix_socket::connect(path).await.map(Self)
+        revoada_system::unix_socket::connect(path).await.map(Self)
     }
 
     pub(crate) const fn accepted(stream: UnixStream) -> Self {

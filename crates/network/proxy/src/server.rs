@@ -119,7 +119,7 @@ async fn execute(
         ControlRequest::SetTable(table) => server.lock().set_table(&table),
         ControlRequest::SetCertificates(certificates) => {
             let store = server.lock().state.certificates.clone();
-            revoada_net::task::blocking(move || store.replace(&certificates)).await;
+            revoada_system::task::blocking(move || store.replace(&certificates)).await;
         }
         ControlRequest::Listen(address) => {
             let mut server = server.lock();

@@ -7,7 +7,7 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
 use std::path::Path;
 
-use revoada_net::durable_file::{DurableFile, FileReaders};
+use revoada_system::durable_file::{DurableFile, FileReaders};
 
 use crate::table::{SwitchTable, TableChange};
 

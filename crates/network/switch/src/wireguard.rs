@@ -10,8 +10,8 @@ use boringtun::noise::handshake::parse_handshake_anon;
 use boringtun::noise::rate_limiter::RateLimiter;
 use boringtun::noise::{Packet, Tunn, TunnResult};
 use boringtun::x25519;
-use revoada_net::durable_file::{self, FileReaders};
 use revoada_net::random::random_bytes;
+use revoada_system::durable_file::{self, FileReaders};
 use serde::{Deserialize, Serialize};
 
 use crate::limits::HANDSHAKES_PER_SECOND;

@@ -14,7 +14,7 @@ use axum::{Extension, Router};
 use bytes::{Bytes, BytesMut};
 use futures::{SinkExt as _, StreamExt as _, stream};
 use hyper_util::rt::TokioIo;
-use revoada_api::native::{Failure, NativeCaller};
+use revoada_api::{Failure, NativeCaller};
 use revoada_bridges::containers::SupervisedSystemdBackend;
 use revoada_bridges::containers::attach::{AttachError, ExecOptions, LogOptions, StandardStreams};
 use revoada_core::access::{AccessRequest, AccessVerb};

@@ -13,7 +13,6 @@ use revoada_core::keyspace::{KeyRange, RangeQuery, space};
 use revoada_core::resource::RESOURCE_PREFIX;
 use revoada_core::text::counted;
 use revoada_jobs::announce_restored_volumes;
-use revoada_net::task;
 use revoada_restic::Restic;
 use revoada_scheduler::{
     JobRecord, JobVariable, RestoredVolume, VolumeKey, VolumeRecord, VolumeStatus, VolumeTransfer, WorkId, WorkNode,
@@ -22,6 +21,7 @@ use revoada_scheduler::{
 use revoada_store::access::AuthenticatedCaller;
 use revoada_store::access::users::SnapshotUsers;
 use revoada_store::{Consistency, verify_snapshot};
+use revoada_system::task;
 use tokio::io::AsyncWriteExt as _;
 use tokio::runtime::Handle;
 

@@ -7,9 +7,9 @@ use futures::{StreamExt as _, stream};
 use revoada_attest::NodeId;
 use revoada_core::error::ErrorChain;
 use revoada_net::http_body::read_within;
-use revoada_net::task;
 use revoada_restic::{Restic, ResticRepository};
 use revoada_rpc::RpcLane;
+use revoada_system::task;
 use serde::{Deserialize, Serialize};
 
 use crate::BackupFailure;

@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 
 use revoada_core::error::ErrorKind;
 use revoada_net::random::random_bytes;
-use revoada_net::task;
 use revoada_restic::{BackupRun, DESTINATION_FULL, Restic, ResticFault, ResticLauncher};
 use revoada_scheduler::{JobRecord, VolumeCommand, VolumeKey, VolumeRecord, VolumeStatus, WorkCommand};
 use revoada_store::verify_snapshot;
+use revoada_system::task;
 use tokio::runtime::Handle;
 
 use crate::catalog::{

@@ -5,8 +5,8 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 
 use revoada_net::random::random_bytes;
-use revoada_net::task;
 use revoada_restic::{Restic, ResticFault, ResticRepository};
+use revoada_system::task;
 
 use crate::node::{BackupNode, ProgressReporter};
 use crate::node_probe::{NodeProbe, ProbedNode};

@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use revoada_mirror::CopyRole;
-use revoada_net::durable_file::{self, FileReaders};
-use revoada_net::{task, unix_socket};
+use revoada_system::durable_file::{self, FileReaders};
+use revoada_system::{task, unix_socket};
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::process::Command;
 

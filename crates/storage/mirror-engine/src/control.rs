@@ -12,7 +12,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use revoada_mirror::{CopyId, CopyReport, MirrorRecord};
-use revoada_net::unix_socket::ShortSocketPath;
+use revoada_system::unix_socket::ShortSocketPath;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 

@@ -7,7 +7,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use revoada_net::search_path::find_program;
+use revoada_system::search_path::find_program;
 
 use crate::error::Doing as _;
 

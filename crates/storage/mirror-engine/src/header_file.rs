@@ -10,7 +10,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
 use revoada_mirror::CopyHeader;
-use revoada_net::durable_file::{self, FileReaders};
+use revoada_system::durable_file::{self, FileReaders};
 
 use crate::folder;
 

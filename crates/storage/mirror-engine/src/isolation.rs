@@ -4,7 +4,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use revoada_net::mount_table::MountTable;
+use revoada_system::mount_table::MountTable;
 use rustix::mm::MlockAllFlags;
 use rustix::mount::{MountFlags, MountPropagationFlags, UnmountFlags};
 

@@ -11,8 +11,8 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use revoada_net::durable_file::sync_folder;
-use revoada_net::mount_table::MountTable;
+use revoada_system::durable_file::sync_folder;
+use revoada_system::mount_table::MountTable;
 use rustix::mount::{MountFlags, UnmountFlags};
 use rustix::process::Signal;
 

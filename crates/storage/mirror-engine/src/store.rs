@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use revoada_mirror::{CopyHeader, CopyId, CopyState, DiskAnswer, DiskFault, DiskTask, ImageId, MirrorRecord};
-use revoada_net::durable_file::sync_folder;
 use revoada_net::random::random_bytes;
+use revoada_system::durable_file::sync_folder;
 
 pub(crate) use self::image::Image;
 use self::undo::UndoLog;

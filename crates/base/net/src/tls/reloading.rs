@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use parking_lot::Mutex;
 
 use super::TlsError;
-use crate::file_stamp::FileStamp;
+use revoada_system::file_stamp::FileStamp;
 
 /// The last valid content of some files.
 #[derive(Debug)]

@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use revoada_core::fencing::{BootTime, FenceFileError, FenceLease, GuardReport};
-use revoada_net::durable_file::{DurableFile, FileReaders};
-use revoada_net::process_stat::boot_id;
+use revoada_system::durable_file::{DurableFile, FileReaders};
+use revoada_system::process_stat::boot_id;
 use rustix::time::{ClockId, clock_gettime};
 
 /// The node writes it, the guard reads it.

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::{Builder, sleep};
 
 use revoada_core::limits;
-use revoada_net::mount_table::MountTable;
+use revoada_system::mount_table::MountTable;
 use rustix::mount::{UnmountFlags, unmount};
 
 /// The folders in the kubelet's own below which it mounts volumes.

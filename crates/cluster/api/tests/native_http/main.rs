@@ -1,6 +1,5 @@
 //! Every route of the native API, without a socket.
 
-#[path = "../support/lagging_keyspace.rs"]
 mod lagging_keyspace;
 mod revocation;
 #[path = "../support/mod.rs"]
@@ -15,8 +14,8 @@ use axum::{Extension, Router};
 use base64::Engine as _;
 use futures::FutureExt as _;
 use http_body_util::BodyExt as _;
-use revoada_api::native::message::{ApplyDocuments, DeleteResource, Document, GetResource, Target};
-use revoada_api::native::{Failure, NativeFace, ResourceOperations, boot_failed};
+use revoada_api::message::{ApplyDocuments, DeleteResource, Document, GetResource, Target};
+use revoada_api::{Failure, NativeFace, ResourceOperations, boot_failed};
 use revoada_core::error::ErrorKind;
 use revoada_core::resource::{Resource, ResourceFormat, ResourceRef};
 use revoada_store::access::{AuthenticatedCaller, testing};

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
 use axum::{Extension, Router};
-use revoada_api::native::NativeFace;
+use revoada_api::NativeFace;
 use revoada_core::roles::{MemberLiveness, NodeState};
 use revoada_store::access::{AuthenticatedCaller, testing};
 use revoada_store::admin::joining::{JoinPermitList, JoinPermitRequest, PermittedJoin};

@@ -20,8 +20,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use revoada_attest::Digest;
 use revoada_core::error::ErrorKind;
 use revoada_core::snapshot::SnapshotInspection;
-use revoada_net::durable_file::{DurableFile, sync_folder};
 use revoada_store::{StoreError, verify_snapshot};
+use revoada_system::durable_file::{DurableFile, sync_folder};
 
 pub use name::BackupName;
 pub(crate) use periodic::keep_while_replicated;

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use revoada_core::declaration::{FaceKind, UpstreamRegistry};
-use revoada_net::task;
 use revoada_node::SubsystemContext;
+use revoada_system::task;
 
 use crate::config::NodeConfig;
 use crate::engine_files::{containerd_advice, keep_for_containerd};

@@ -5,8 +5,8 @@ use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
 
 use revoada_core::limits;
-use revoada_net::ipv6_table::{self, Ipv6InterfaceAddress};
 use revoada_store::access::login::CLUSTER_SERVER_NAME;
+use revoada_system::ipv6_table::{self, Ipv6InterfaceAddress};
 use rustls::pki_types::ServerName;
 
 use crate::boot::BootError;

@@ -31,7 +31,7 @@ use revoada_core::cluster_file::{ClusterFile, InitialMember};
 use revoada_core::declaration::{BackendSpec, ClusterDeclaration, DraftDeclaration, FabricFace, FabricStrategy};
 use revoada_core::roster::RosterMember;
 use revoada_core::topology::AsAsked;
-use revoada_net::durable_file::{self, FileReaders};
+use revoada_system::durable_file::{self, FileReaders};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 

@@ -9,8 +9,8 @@ use std::{fs, io};
 
 use revoada_attest::NodeId;
 use revoada_core::cluster_file::ClusterFile;
-use revoada_net::durable_file::{self, FileReaders};
 use revoada_node::directory::{MemberDirectory, StoredDirectory};
+use revoada_system::durable_file::{self, FileReaders};
 
 use crate::boot::BootError;
 use crate::config::NodeConfig;

@@ -10,9 +10,9 @@ use std::sync::Arc;
 use revoada_attest::NodeKey;
 use revoada_core::cluster_file::ClusterFile;
 use revoada_core::topology::TopologyStrategy;
-use revoada_net::durable_file::{self, FileReaders};
 use revoada_node::untrusted::UntrustedMembership;
 use revoada_store::locked_file::{LockRefusal, LockedFile};
+use revoada_system::durable_file::{self, FileReaders};
 
 use super::REMOVED_FILE;
 use crate::access::ACCESS_FILE;

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use revoada_content::ContentAddress;
-use revoada_net::durable_file::{self, FileReaders};
+use revoada_system::durable_file::{self, FileReaders};
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 

@@ -14,8 +14,8 @@ use futures::StreamExt as _;
 use revoada_content::BlobInfo;
 use revoada_core::error::ErrorChain;
 use revoada_net::backoff::Backoff;
-use revoada_net::durable_file::{DurableFile, FileReaders};
 use revoada_node::VERSION;
+use revoada_system::durable_file::{DurableFile, FileReaders};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::time::timeout;
 

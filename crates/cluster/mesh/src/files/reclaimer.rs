@@ -14,7 +14,7 @@ use std::sync::OnceLock;
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
-use revoada_net::durable_file;
+use revoada_system::durable_file;
 
 /// Bytes that one step frees.
 const PIECE_BYTES: u64 = 4 << 20;

@@ -7,7 +7,7 @@ use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::http::{Method, Request, StatusCode, request};
 use axum::response::Response;
-use revoada_api::native::NativeFace;
+use revoada_api::NativeFace;
 use revoada_client::ui::{PageTicket, UI_TICKETS_PATH};
 use revoada_core::resource::{Resource, ResourceFormat};
 use revoada_store::access::testing::{self, TestNode};

@@ -8,12 +8,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use revoada_net::socket_table::port_owner;
-use revoada_net::task;
 use revoada_scheduler::{
     AllocatedPort, Allocation, ClientStatus, DesiredStatus, META_DEPENDS_ON, NodeAssignment, PeerAllocation,
     PortProtocol, WorkId,
 };
+use revoada_system::socket_table::port_owner;
+use revoada_system::task;
 use tokio::net::TcpSocket;
 use tokio::time::timeout;
 

@@ -29,10 +29,10 @@ use std::time::Duration;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use revoada_core::error::ErrorChain;
-use revoada_net::task;
 use revoada_scheduler::{
     Allocation, ClientStatus, DesiredStatus, JobVersion, NodeAssignment, StringMap, TaskSpec, WorkId,
 };
+use revoada_system::task;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 

@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use revoada_core::timestamp::milliseconds;
 use revoada_net::backoff::Backoff;
-use revoada_net::task;
 use revoada_scheduler::StringMap;
 use revoada_scheduler::limits::TASKS_OUTLIVE_NODE;
 use revoada_supervise::guard::RESET_WITHIN;
+use revoada_system::task;
 use rustix::process::Signal;
 use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;

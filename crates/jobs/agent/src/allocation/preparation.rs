@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use revoada_net::random::insecure_random_u64;
-use revoada_net::task;
 use revoada_scheduler::{NodeAssignment, QUEUED_EVENT, StringMap, TaskTemplate};
+use revoada_system::task;
 use tokio::time::{sleep, timeout};
 
 use super::admission;

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use revoada_net::task;
 use revoada_scheduler::{ClientStatus, DesiredStatus, TaskPhase};
+use revoada_system::task;
 
 use super::AllocationRunner;
 use super::board::AllocationBoard;

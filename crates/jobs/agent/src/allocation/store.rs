@@ -7,8 +7,8 @@ use std::io::{self, Write as _};
 use std::path::Path;
 use std::sync::Arc;
 
-use revoada_net::durable_file::{DurableFile, FileReaders};
 use revoada_scheduler::{Allocation, JobVersion, TaskPhase, WorkId};
+use revoada_system::durable_file::{DurableFile, FileReaders};
 
 use super::board::{AllocationProgress, StoredTask};
 use crate::folders;

@@ -92,7 +92,7 @@ impl ContainerPause {
 pub(crate) async fn end_abandoned(agent: &AgentShared) {
     if agent.settings.role == AgentRole::Volumes {
         let folder = agent.settings.folder.clone();
-        if let Err(error) = revoada_net::task::blocking(move || thaw_recorded(&folder)).await {
+        if let Err(error) = revoada_system::task::blocking(move || thaw_recorded(&folder)).await {
             tracing::warn!(%error, "cannot resume the Pods that a backup has paused");
         }
         return;

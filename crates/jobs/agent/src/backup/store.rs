@@ -5,9 +5,9 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use revoada_net::task;
 use revoada_restic::{Restic, ResticLauncher, ResticRepository};
 use revoada_scheduler::engine_name_part;
+use revoada_system::task;
 use revoada_volume_archive::ArchiveSummary;
 
 use super::{VolumeBackupError, mount};

@@ -12,10 +12,10 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use revoada_core::text::is_hidden;
-use revoada_net::durable_file::{self, FileReaders};
-use revoada_net::search_path::find_program;
 use revoada_scheduler::StringMap;
 use revoada_supervise::reservation::{Demotion, Tenant};
+use revoada_system::durable_file::{self, FileReaders};
+use revoada_system::search_path::find_program;
 use rustix::process::{Pid, Signal};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

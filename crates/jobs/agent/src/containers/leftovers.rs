@@ -5,8 +5,8 @@
 
 use std::collections::BTreeSet;
 
-use revoada_net::task;
 use revoada_scheduler::WorkId;
+use revoada_system::task;
 
 use super::engine::EngineCallError;
 use super::pulled_images::{self, ImageCollection};

@@ -4,8 +4,8 @@
 
 use std::path::PathBuf;
 
-use revoada_net::socket_table::listening_sockets_of;
 use revoada_scheduler::AllocatedPort;
+use revoada_system::socket_table::listening_sockets_of;
 
 /// Returns the number of a published port in its container.
 pub(super) fn inside(port: &AllocatedPort) -> u16 {

@@ -11,7 +11,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use revoada_net::durable_file::{self, FileReaders};
+use revoada_system::durable_file::{self, FileReaders};
 
 use super::engine::{CHANGE_TIME, EngineClient};
 use super::images::{ImageName, PresentImage};

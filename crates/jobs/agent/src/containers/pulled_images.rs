@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use revoada_net::task;
 use revoada_scheduler::WorkId;
+use revoada_system::task;
 use tokio::time::Instant;
 
 use super::engine::{CHANGE_TIME, EngineClient};

@@ -11,7 +11,7 @@ use axum::http::{Request, header};
 use revoada_core::declaration::UpstreamRegistry;
 use revoada_core::host_port::HostAndPort;
 use revoada_core::image_name::is_loopback_host;
-use revoada_net::socket_table::{ListeningSocket, listening_sockets};
+use revoada_system::socket_table::{ListeningSocket, listening_sockets};
 use tokio::net::TcpStream;
 
 use super::images::ImageName;

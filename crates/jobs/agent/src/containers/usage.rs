@@ -4,7 +4,7 @@
 
 use std::path::Path;
 
-use revoada_net::process_stat::ProcessStat;
+use revoada_system::process_stat::ProcessStat;
 
 use crate::driver::TaskUsage;
 

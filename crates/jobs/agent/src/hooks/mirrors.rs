@@ -21,11 +21,11 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use revoada_net::task;
 use revoada_scheduler::{
     CopyDuty, CopyId, CopyOrder, MirrorReport, NodeAssignment, ReportedCopy, ResyncPercents, WorkId,
     copy_of_engine_name,
 };
+use revoada_system::task;
 use tokio::sync::watch;
 
 use self::copy::CopyKeeper;

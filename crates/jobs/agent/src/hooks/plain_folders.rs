@@ -5,8 +5,8 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use revoada_net::durable_file::{self, FileReaders};
 use revoada_scheduler::ENGINE_VOLUME_PREFIX;
+use revoada_system::durable_file::{self, FileReaders};
 
 use crate::folders;
 

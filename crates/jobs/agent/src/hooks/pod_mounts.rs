@@ -11,9 +11,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use revoada_net::durable_file::{self, FileReaders};
-use revoada_net::mount_table::MountTable;
 use revoada_scheduler::{NamespacedName, VolumeWish};
+use revoada_system::durable_file::{self, FileReaders};
+use revoada_system::mount_table::MountTable;
 use rustix::io::Errno;
 use rustix::mount::{MountFlags, UnmountFlags, mount_bind, mount_remount, unmount};
 use serde::{Deserialize, Serialize};

@@ -20,11 +20,11 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use revoada_core::text::shell_word;
-use revoada_net::durable_file::{self, FileReaders};
 use revoada_scheduler::{
     ImageFolder, META_MIRRORS, MountedVolume, VolumeRecord, VolumeSource, VolumeStatus, engine_volume_name,
     engine_volume_prefix, uncovered_image_volumes,
 };
+use revoada_system::durable_file::{self, FileReaders};
 
 pub(crate) use self::existing::ExistingVolumes;
 pub(crate) use self::store::NodeVolumes;

@@ -4,8 +4,8 @@ use std::path::Path;
 
 use axum::response::Response;
 use futures::future::join_all;
-use revoada_net::mount_table::MountTable;
 use revoada_scheduler::NodeFingerprint;
+use revoada_system::mount_table::MountTable;
 use serde_json::{Map, Value, json};
 use tokio::time::{Instant, sleep, timeout};
 

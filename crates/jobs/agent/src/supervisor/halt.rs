@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use revoada_net::unix_socket::ShortSocketPath;
 use revoada_scheduler::WorkId;
 use revoada_scheduler::limits::TASKS_OUTLIVE_NODE;
+use revoada_system::unix_socket::ShortSocketPath;
 use rustix::process::Signal;
 
 use super::protocol::{RECORD, SOCKET, SupervisorOrder, TaskEndCause, TaskExit, TaskRun, line};

@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use futures::StreamExt as _;
-use revoada_net::task;
-use revoada_net::unix_socket::{self, ShortSocketPath};
+use revoada_system::task;
+use revoada_system::unix_socket::{self, ShortSocketPath};
 use tokio::io::AsyncWriteExt as _;
 use tokio_util::codec::{FramedRead, LinesCodec};
 

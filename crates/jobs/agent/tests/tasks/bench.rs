@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use revoada_agent::{AgentSettings, AllocationHook, NodeAgent, TaskLease, kill_tasks};
 use revoada_core::fencing::{BootTime, FenceTiming};
-use revoada_net::unix_socket::ShortSocketPath;
 use revoada_scheduler::{
     Allocation, AllocationState, ClientStatus, HostVolume, JobDocument, JobVersion, NodeAssignment, WorkId,
 };
+use revoada_system::unix_socket::ShortSocketPath;
 use serde_json::{Value, json};
 
 /// Time after which a condition that does not hold fails the test.

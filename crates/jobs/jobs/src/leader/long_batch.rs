@@ -7,7 +7,7 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use revoada_net::task;
+use revoada_system::task;
 use tokio::sync::watch;
 
 /// Says whether the loop executes a batch that has taken too long for a heartbeat to wait for it.

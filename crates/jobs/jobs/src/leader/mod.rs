@@ -33,12 +33,12 @@ use revoada_liveness::{LoadedWork, NodeMonitor, TakenWorkStorage, WorkStorage};
 use revoada_mesh::consensus::Consensus;
 use revoada_mesh::keyspace::{EntropySource, WallClock};
 use revoada_net::backoff::Backoff;
-use revoada_net::task;
 use revoada_rpc::NodeRpc;
 use revoada_scheduler::{MirrorCommand, NetworkView, VolumeCommand, WorkCommand, WorkOutcome, WorkState};
 use revoada_store::access::AccessControl;
 use revoada_store::audit::AuditTrail;
 use revoada_store::{Keyspace, KeyspaceError, StoreError};
+use revoada_system::task;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 

@@ -10,11 +10,11 @@ use revoada_core::keyspace::KeyspaceView;
 use revoada_core::resource::{self, ResourceRef};
 use revoada_jobs_api::{JobsCluster as _, JobsUnavailable, WorkFailure};
 use revoada_jobspec::pod_identity;
-use revoada_net::task;
 use revoada_scheduler::{
     JobRecord, NetworkCommand, NetworkFeed, NetworkView, PodService, TaskGroup, WorkCommand, WorkId, WorkRefused,
     WorkState,
 };
+use revoada_system::task;
 use tokio::sync::watch;
 
 use super::term::TermState;

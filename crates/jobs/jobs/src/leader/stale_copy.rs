@@ -5,9 +5,9 @@ use std::sync::Arc;
 use revoada_core::error::ErrorChain;
 use revoada_core::keyspace::Revision;
 use revoada_liveness::WorkStorage;
-use revoada_net::task;
 use revoada_scheduler::WorkState;
 use revoada_store::StoreError;
+use revoada_system::task;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 

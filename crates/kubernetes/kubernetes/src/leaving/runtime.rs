@@ -4,8 +4,8 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-use revoada_net::mount_table::MountTable;
 use revoada_supervise::stop_detached;
+use revoada_system::mount_table::MountTable;
 use rustix::mount::{UnmountFlags, unmount};
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 

@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::SystemTime;
 
-use revoada_net::durable_file::{self, FileReaders};
+use revoada_system::durable_file::{self, FileReaders};
 
 use super::{KUBE_PROXY, PKI, SHOWN};
 use crate::dns::COREDNS;

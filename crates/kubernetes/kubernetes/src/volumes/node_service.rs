@@ -5,7 +5,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use revoada_net::task;
+use revoada_system::task;
 use rustix::io::Errno;
 use tonic::Status;
 

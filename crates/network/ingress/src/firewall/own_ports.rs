@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use revoada_agent::{MIRROR_ENGINE_PORTS, NodeAgent};
 use revoada_mesh::addresses::OwnAddress;
-use revoada_net::{socket_table, task};
 use revoada_proxy::ListenAddress;
 use revoada_scheduler::{MIRROR_KEY_ATTRIBUTE, MIRROR_PROBLEM_ATTRIBUTE};
+use revoada_system::{socket_table, task};
 
 use super::findings::{NeededPort, PortPurpose, PortSet};
 use super::probe::PORTS_MAX;

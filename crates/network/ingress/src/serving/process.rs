@@ -14,12 +14,12 @@ use std::process::Command;
 use std::time::{Duration, UNIX_EPOCH};
 
 use futures::future::join_all;
-use revoada_net::durable_file::{DurableFile, FileReaders};
-use revoada_net::file_stamp::FileStamp;
-use revoada_net::process_stat::{ProcessStat, boot_id};
 use revoada_net::random::insecure_random_u64;
-use revoada_net::unix_socket::ShortSocketPath;
 use revoada_proxy::limits::STOP_TIME;
+use revoada_system::durable_file::{DurableFile, FileReaders};
+use revoada_system::file_stamp::FileStamp;
+use revoada_system::process_stat::{ProcessStat, boot_id};
+use revoada_system::unix_socket::ShortSocketPath;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, PidfdFlags, Signal, WaitId, WaitIdOptions, pidfd_open, pidfd_send_signal, waitid};
 use tokio::time::{sleep, timeout};

@@ -119,7 +119,7 @@ impl<'a> Supervisor<'a> {
             .is_some_and(|stored| stored.has_table_of(wanted) && stored.has_certificates_of(wanted))
         {
             let (folder, wanted) = (self.state.folder.clone(), wanted.clone());
-            revoada_net::task::blocking(move || stored::save(&folder, &wanted, stored.as_ref())).await?;
+            revoada_system::task::blocking(move || stored::save(&folder, &wanted, stored.as_ref())).await?;
         }
         self.stored = Some(wanted.clone());
         Ok(())

@@ -134,7 +134,7 @@ impl PasswordChecker {
         }
         let (hash, password) = (hash.clone(), password.to_vec());
         // The turn lasts as long as the work, also if the client leaves.
-        let (is_right, _turn) = revoada_net::task::blocking(move || (hash.matches(&password), turn)).await;
+        let (is_right, _turn) = revoada_system::task::blocking(move || (hash.matches(&password), turn)).await;
         if is_right {
             let mut remembered = self.remembered.lock();
             if remembered.len() >= REMEMBERED_MAX {

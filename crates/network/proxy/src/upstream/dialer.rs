@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use revoada_net::byte_stream::ByteStream;
-use revoada_net::unix_socket;
+use revoada_system::unix_socket;
 use rustix::net::sockopt;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpSocket, TcpStream, UdpSocket, UnixStream};

@@ -6,7 +6,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::time::Duration;
 
 use revoada_net::backoff::Backoff;
-use revoada_net::task;
+use revoada_system::task;
 use tokio::io::Interest;
 use tokio::net::UnixDatagram;
 use tokio::time::{Instant, MissedTickBehavior, timeout};

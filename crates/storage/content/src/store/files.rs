@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 use bao_tree::io::sync::{ReadAt, WriteAt};
 use bao_tree::{BaoTree, BlockSize, ChunkNum, ChunkRanges};
 use revoada_core::error::ErrorKind;
-use revoada_net::durable_file::{folder_of, is_temporary, sync_folder};
+use revoada_system::durable_file::{folder_of, is_temporary, sync_folder};
 
 use super::{LocalCopy, limits};
 use crate::{ContentAddress, ContentError};

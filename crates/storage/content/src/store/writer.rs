@@ -10,7 +10,7 @@ use std::time::SystemTime;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use revoada_core::error::ErrorKind;
-use revoada_net::durable_file::{DurableFile, FileReaders};
+use revoada_system::durable_file::{DurableFile, FileReaders};
 
 use super::files::{BlobFolder, BlobPart};
 use super::outboard::OutboardBuilder;

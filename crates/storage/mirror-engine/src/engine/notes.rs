@@ -7,7 +7,7 @@ use std::sync::mpsc::Receiver;
 use std::time::{Duration, SystemTime};
 
 use revoada_mirror::{CopyId, Input};
-use revoada_net::durable_file::{self, FileReaders};
+use revoada_system::durable_file::{self, FileReaders};
 use serde::{Deserialize, Serialize};
 
 use super::{DiskWork, Engine, State};

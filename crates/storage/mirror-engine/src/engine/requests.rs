@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use revoada_mirror::{CopyRole, Input};
-use revoada_net::unix_socket::ShortSocketPath;
+use revoada_system::unix_socket::ShortSocketPath;
 use rustix::fs::FlockOperation;
 
 use super::{DiskWork, Engine, State, spawn};

@@ -10,7 +10,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use revoada_mirror::{Extent, ImageWrite};
-use revoada_net::durable_file::sync_folder;
+use revoada_system::durable_file::sync_folder;
 
 use super::image::{Image, is_zero};
 use crate::buffers::Buffer;

@@ -19,7 +19,7 @@ use sha2::{Digest as _, Sha256};
 use x509_cert::der::asn1::AnyRef;
 use x509_cert::der::{Encode as _, Tag};
 
-use crate::durable_file::{self, FileReaders};
+use revoada_system::durable_file::{self, FileReaders};
 
 use super::super::certificate::{elements, sequence};
 use super::super::{CertificateFiles, ClientTls, ServerTls, ServerTrust, TlsRules};

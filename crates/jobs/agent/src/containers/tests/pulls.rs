@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 use revoada_core::declaration::UpstreamRegistry;
-use revoada_net::socket_table::ListeningSocket;
+use revoada_system::socket_table::ListeningSocket;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::task::JoinHandle;
 

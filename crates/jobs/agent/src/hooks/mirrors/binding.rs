@@ -8,8 +8,8 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use revoada_net::task;
 use revoada_scheduler::{CopyId, mirror_engine_name};
+use revoada_system::task;
 
 use super::{NodeMirrors, folders};
 use crate::containers::engine::{CHANGE_TIME, EngineCallError, EngineClient};

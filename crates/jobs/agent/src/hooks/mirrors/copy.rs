@@ -11,8 +11,8 @@ use parking_lot::Mutex;
 use revoada_core::error::ErrorChain;
 use revoada_mirror_engine::{CopyEngine, EngineError, EngineOrders, EnginePeer, EngineStatus};
 use revoada_net::backoff::Backoff;
-use revoada_net::task;
 use revoada_scheduler::{CopyDuty, CopyId, CopyOrder, CopyReport, NodeAssignment, WriterFindings};
+use revoada_system::task;
 use tokio::sync::watch;
 
 use super::{NodeMirrors, RestartUsers, folders};

@@ -4,8 +4,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
-use revoada_net::durable_file::{self, FileReaders};
-use revoada_net::task;
+use revoada_system::durable_file::{self, FileReaders};
+use revoada_system::task;
 use revoada_volume_archive::{ArchiveFailure, ArchiveSummary};
 use tokio::process::Command;
 

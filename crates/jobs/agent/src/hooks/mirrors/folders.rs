@@ -5,9 +5,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use revoada_mirror_engine::CopyEngine;
-use revoada_net::durable_file::{self, FileReaders};
-use revoada_net::mount_table::MountTable;
 use revoada_scheduler::{CopyId, CopyLabel, CopyReport, MirrorReport, ReportedCopy, copy_of_engine_name};
+use revoada_system::durable_file::{self, FileReaders};
+use revoada_system::mount_table::MountTable;
 
 use crate::driver::MirroredPlace;
 use crate::settings::AgentSettings;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use revoada_core::error::ErrorChain;
-use revoada_net::task;
 use revoada_scheduler::{MIRROR_KEY_ATTRIBUTE, MIRROR_PROBLEM_ATTRIBUTE, MIRROR_ROOM_ATTRIBUTE, NodeFingerprint};
+use revoada_system::task;
 use tokio::sync::watch;
 
 use super::folders;

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use revoada_core::error::ErrorChain;
 use revoada_mirror_engine::EngineStatus;
-use revoada_net::task;
 use revoada_scheduler::{CopyOrder, CopyRole};
+use revoada_system::task;
 
 use super::copy::{CopyKeeper, ObservedEngine, RETRY};
 use super::{fill, folders};

@@ -5,8 +5,8 @@
 use std::io;
 use std::net::Ipv4Addr;
 
-use revoada_net::route_table::Ipv4Route;
 use revoada_switch::DEVICE_NAME;
+use revoada_system::route_table::Ipv4Route;
 
 use super::netlink::NetlinkSocket;
 use super::nftables::{ChainHook, NftRule, NftTransaction, TableFamily};

@@ -12,8 +12,9 @@ use std::time::Duration;
 
 use revoada_net::backoff::Backoff;
 use revoada_net::byte_stream::ByteStream;
-use revoada_net::{listener, task, unix_socket};
+use revoada_net::listener;
 use revoada_scheduler::{NetworkView, PortProtocol, WorkId};
+use revoada_system::{task, unix_socket};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader, Interest};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::watch;

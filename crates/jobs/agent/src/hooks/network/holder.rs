@@ -17,9 +17,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use revoada_net::route_table;
-use revoada_net::socket_table::listening_sockets;
 use revoada_scheduler::limits::TASKS_OUTLIVE_NODE;
+use revoada_system::route_table;
+use revoada_system::socket_table::listening_sockets;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags};
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags};
@@ -94,7 +94,7 @@ impl HolderRequest {
     /// Sends it to the holder with this socket.
     pub async fn send(&self, path: &Path) -> io::Result<HolderAnswer> {
         let exchange = async {
-            let mut stream = revoada_net::unix_socket::connect(path).await?;
+            let mut stream = revoada_system::unix_socket::connect(path).await?;
             stream.write_all(&line_of(self)?).await?;
             let socket = stream.async_io(Interest::READABLE, || receive_socket(&stream)).await?;
             let mut answer = HolderAnswer {

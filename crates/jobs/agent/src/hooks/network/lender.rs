@@ -15,8 +15,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use revoada_net::listener::accept_waiting;
-use revoada_net::unix_socket::ShortSocketPath;
 use revoada_switch::TunDevice;
+use revoada_system::unix_socket::ShortSocketPath;
 use rustix::net::{AddressFamily, SocketFlags, SocketType};
 use rustix::thread::UnshareFlags;
 use serde::{Deserialize, Serialize};

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::{Mutex, RwLock};
-use revoada_net::route_table;
 use revoada_switch::TunDevice;
+use revoada_system::route_table;
 
 use super::balancer::{self, ServiceTable};
 use super::dns::{DnsOutcome, DnsZone};

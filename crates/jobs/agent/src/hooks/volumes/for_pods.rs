@@ -5,8 +5,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use revoada_net::task;
 use revoada_scheduler::{FOLDER_ENGINE, NamespacedName, NodeAssignment, VolumeRecord, VolumeStatus, WorkId};
+use revoada_system::task;
 use tokio::time::Instant;
 
 use super::store::NodeVolumes;

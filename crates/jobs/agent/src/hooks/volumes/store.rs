@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use revoada_net::task;
 use revoada_scheduler::limits::VOLUMES_PER_NODE_MAX;
 use revoada_scheduler::{
     ENGINE_VOLUME_PREFIX, MountedVolume, NodeAssignment, NodeFingerprint, VolumeReport, VolumeSizes, VolumeStatus,
     WorkId, copy_of_engine_name, engine_volume_prefix,
 };
+use revoada_system::task;
 use tokio::sync::watch;
 
 use super::sizes::VolumeMeter;
@@ -265,7 +265,7 @@ impl NodeVolumes {
         let mut sizes = self.meter.measure(folders.unwrap_or_default()).await;
         for record in assignment.volumes.iter().filter(|record| record.is_mirrored()) {
             if let Ok(files) = self.mirrors.files_of(&record.engine_name)
-                && let Ok(disk) = revoada_net::task::blocking(move || rustix::fs::statvfs(files)).await
+                && let Ok(disk) = revoada_system::task::blocking(move || rustix::fs::statvfs(files)).await
             {
                 let used_bytes = disk.f_blocks.saturating_sub(disk.f_bfree).saturating_mul(disk.f_frsize);
                 sizes.insert(record.engine_name.clone(), used_bytes);

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 use revoada_core::access::{OPERATOR, token_digest};
 use revoada_core::error::ErrorKind;
-use revoada_net::durable_file::{self, FileReaders};
 use revoada_store::access::users::TOKEN_PREFIX;
+use revoada_system::durable_file::{self, FileReaders};
 use serde_json::json;
 
 use crate::connect::CommandContext;

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use revoada_attest::{ChainReport, Digest, TrustedKeys, verify};
 use revoada_core::text::counted;
-use revoada_net::durable_file::{self, FileReaders};
 use revoada_store::admin::{ChainHead, TransitionHistory};
+use revoada_system::durable_file::{self, FileReaders};
 use serde_json::json;
 
 use super::files;

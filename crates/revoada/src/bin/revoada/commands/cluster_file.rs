@@ -8,7 +8,7 @@ use revoada_core::access::token_digest;
 use revoada_core::cluster_file::{self, InitialMember};
 use revoada_core::error::ErrorKind;
 use revoada_core::{Digest, FeatureLevel, NodeId};
-use revoada_net::durable_file::{self, FileReaders};
+use revoada_system::durable_file::{self, FileReaders};
 use serde_json::json;
 
 use super::{check, declaration_file, files};

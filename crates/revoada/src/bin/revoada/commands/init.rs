@@ -12,8 +12,8 @@ use revoada_core::error::ErrorKind;
 use revoada_core::joining::{JoinRefused, JoinTerms};
 use revoada_core::text::shell_word;
 use revoada_mesh::identity::load_or_create;
-use revoada_net::durable_file::FileReaders;
 use revoada_net::random::random_bytes;
+use revoada_system::durable_file::FileReaders;
 use serde_json::json;
 
 use super::cluster_file::digest_of_token_file;

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use clap::CommandFactory as _;
 use clap_complete::Shell;
-use revoada_net::durable_file::{self, DurableFile, FileReaders};
+use revoada_system::durable_file::{self, DurableFile, FileReaders};
 
 use super::arguments::Arguments;
 use crate::failure::CliError;

@@ -15,8 +15,8 @@ use revoada_core::cluster_file::ClusterFile;
 use revoada_core::error::ErrorKind;
 use revoada_core::host_port::without_brackets;
 use revoada_mesh::identity::{self, load_or_create};
-use revoada_net::durable_file::FileReaders;
 use revoada_net::random::random_bytes;
+use revoada_system::durable_file::FileReaders;
 use serde_json::json;
 
 use super::doctor::own_machine::warn_of_failures;

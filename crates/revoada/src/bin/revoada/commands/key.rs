@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use clap::Args;
 use revoada_core::error::ErrorKind;
 use revoada_mesh::identity::{KeyFileError, load_or_create};
-use revoada_net::durable_file::{FileReaders, create_folder, folder_of};
 use revoada_net::random::random_bytes;
+use revoada_system::durable_file::{FileReaders, create_folder, folder_of};
 use serde_json::json;
 
 use crate::connect::CommandContext;

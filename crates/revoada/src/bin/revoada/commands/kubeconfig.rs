@@ -9,7 +9,7 @@ use revoada::store::admin::kubernetes::UserKubeconfigWanted;
 use revoada_core::access::{AccessVerb, cluster_resource};
 use revoada_core::error::ErrorKind;
 use revoada_core::text::shell_word;
-use revoada_net::durable_file::{self, FileReaders};
+use revoada_system::durable_file::{self, FileReaders};
 use serde_json::{Value, json};
 
 use super::files;

@@ -13,12 +13,12 @@ use revoada_core::error::ErrorKind;
 use revoada_core::policy::PlannedNodes;
 use revoada_core::roles::MemberLiveness;
 use revoada_mesh::identity::load_or_create;
-use revoada_net::durable_file::{self, FileReaders};
 use revoada_net::random::random_bytes;
 use revoada_store::admin::ClusterStatus;
 use revoada_store::admin::declaring::{DeclarationRequest, PlannedDeclaration};
 use revoada_store::admin::departure::Departure;
 use revoada_store::admin::joining::JoinPermitRequest;
+use revoada_system::durable_file::{self, FileReaders};
 use tokio::time::Instant;
 
 use super::up::{SHAPES, UpArguments, face_named};

@@ -15,8 +15,8 @@ use revoada_core::declaration::BackendKind;
 use revoada_core::error::ErrorKind;
 use revoada_core::snapshot::SnapshotContent;
 use revoada_core::text::{byte_size, counted, shell_word};
-use revoada_net::durable_file::{DurableFile, FileReaders};
 use revoada_store::{VerifiedSnapshot, describe_contents, verify_snapshot};
+use revoada_system::durable_file::{DurableFile, FileReaders};
 use serde::Serialize;
 use serde_json::json;
 

@@ -19,8 +19,8 @@ use revoada_core::declaration::{
 use revoada_core::error::ErrorKind;
 use revoada_core::roles::NodeState;
 use revoada_core::text::shell_word;
-use revoada_net::durable_file::{self, FileReaders};
 use revoada_store::admin::{ClusterStatus, NodeStatus};
+use revoada_system::durable_file::{self, FileReaders};
 use serde::Serialize;
 
 use super::interruption::Interruption;

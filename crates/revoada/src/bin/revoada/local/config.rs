@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use revoada::node::config::{KubernetesConfig, NodeConfig};
 use revoada_core::error::ErrorKind;
 use revoada_core::{Digest, NodeId};
-use revoada_net::durable_file::{self, FileReaders};
+use revoada_system::durable_file::{self, FileReaders};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 

@@ -6,7 +6,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
-pub use revoada_net::durable_file::folder_of;
+pub use revoada_system::durable_file::folder_of;
 
 use crate::failure::CliError;
 

@@ -9,7 +9,7 @@ use std::path::Path;
 use futures::future::join_all;
 use revoada::node::config::{JobsConfig, NodeConfig};
 use revoada_core::error::ErrorKind;
-use revoada_net::socket_table;
+use revoada_system::socket_table;
 
 use super::folder::LocalClusterFolder;
 use super::ports;

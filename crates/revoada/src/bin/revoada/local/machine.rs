@@ -17,7 +17,7 @@ use revoada_core::cluster_file::ClusterFile;
 use revoada_core::error::ErrorKind;
 use revoada_core::text::shell_word;
 use revoada_mesh::identity;
-use revoada_net::durable_file::{self, FileReaders};
+use revoada_system::durable_file::{self, FileReaders};
 use rustix::process::Signal;
 
 use super::folder::LocalClusterFolder;

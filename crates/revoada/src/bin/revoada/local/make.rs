@@ -17,8 +17,8 @@ use revoada_core::declaration::{ClusterDeclaration, FaceKind};
 use revoada_core::error::ErrorKind;
 use revoada_core::{Digest, FeatureLevel, NodeId};
 use revoada_mesh::identity::load_or_create;
-use revoada_net::durable_file::{self, FileReaders, sync_folder};
 use revoada_net::random::random_bytes;
+use revoada_system::durable_file::{self, FileReaders, sync_folder};
 
 use super::folder::LocalClusterFolder;
 use super::record::{LocalClusterRecord, NodeEntry};

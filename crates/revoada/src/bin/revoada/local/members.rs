@@ -12,7 +12,7 @@ use revoada::node::config::{JobsConfig, KubernetesConfig};
 use revoada::node::joining::{JoinedNode, StoredDirectory};
 use revoada::node::{JOINED_AT, REMOVED_FILE};
 use revoada_core::error::ErrorKind;
-use revoada_net::durable_file::{self, FileReaders, sync_folder};
+use revoada_system::durable_file::{self, FileReaders, sync_folder};
 
 use super::folder::LocalClusterFolder;
 use super::make::make_key;

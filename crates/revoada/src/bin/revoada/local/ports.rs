@@ -11,7 +11,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use revoada_core::error::ErrorKind;
-use revoada_net::socket_table::port_owner;
+use revoada_system::socket_table::port_owner;
 
 use crate::failure::CliError;
 

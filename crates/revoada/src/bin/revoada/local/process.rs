@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use revoada::node::rollout::ProgramFolder;
 use revoada_core::error::ErrorKind;
-use revoada_net::process_stat::ProcessStat;
+use revoada_system::process_stat::ProcessStat;
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use revoada::node::config::{JobsConfig, KubernetesConfig};
 use revoada_core::error::ErrorKind;
 use revoada_core::{Digest, NodeId};
-use revoada_net::durable_file::{self, FileReaders};
+use revoada_system::durable_file::{self, FileReaders};
 use serde::{Deserialize, Serialize};
 
 use super::folder::LocalClusterFolder;

@@ -11,8 +11,8 @@ use std::time::Duration;
 use revoada::node::config::{NodeConfig, RegistryConfig};
 use revoada_core::FeatureLevel;
 use revoada_core::error::ErrorKind;
-use revoada_net::socket_table;
 use revoada_store::admin::ClusterStatus;
+use revoada_system::socket_table;
 use tokio::time::Instant;
 
 use super::folder::LocalClusterFolder;

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use revoada::node::config::NodeConfig;
 use revoada_core::cluster_file::ClusterFile;
 use revoada_core::error::ErrorKind;
-use revoada_net::durable_file::FileReaders;
+use revoada_system::durable_file::FileReaders;
 
 use super::machine::{MachineFolders, remove};
 use crate::failure::CliError;

@@ -10,7 +10,7 @@ use std::process::Stdio;
 
 use revoada_core::error::ErrorKind;
 use revoada_core::systemd_syntax::command_line;
-use revoada_net::durable_file::{self, FileReaders};
+use revoada_system::durable_file::{self, FileReaders};
 use tokio::process::Command;
 
 use super::machine::remove;

@@ -8,7 +8,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use revoada_core::error::ErrorKind;
-use revoada_net::durable_file::{self, FileReaders};
+use revoada_system::durable_file::{self, FileReaders};
 use rustix::process::Signal;
 use tokio::process::{Child, Command};
 

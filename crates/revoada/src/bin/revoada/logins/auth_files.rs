@@ -11,7 +11,7 @@ use std::process::{Command, Stdio};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use revoada_core::error::ErrorKind;
-use revoada_net::search_path::find_program;
+use revoada_system::search_path::find_program;
 use serde_json::{Value, json};
 
 use super::folder::write;

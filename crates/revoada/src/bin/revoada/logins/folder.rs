@@ -9,9 +9,9 @@ use std::time::{Duration, SystemTime};
 use revoada::client::Endpoint;
 use revoada_core::Digest;
 use revoada_core::error::ErrorKind;
-use revoada_net::durable_file::{self, FileReaders};
 use revoada_net::tls;
 use revoada_store::access::login::LoginInfo;
+use revoada_system::durable_file::{self, FileReaders};
 use serde::{Deserialize, Serialize};
 
 use super::{SavedCredential, variable};

@@ -12,9 +12,9 @@ use revoada::client::Client;
 use revoada_core::Digest;
 use revoada_core::error::{ErrorChain, ErrorKind};
 use revoada_core::text::counted;
-use revoada_net::durable_file::{self, DurableFile, FileReaders};
 use revoada_store::admin::NodeStatus;
 use revoada_store::audit::{AuditLogKind, AuditQuery, CHANGES_LOG_FOLDER, FULL_LOG_FILE, log_files, verify_each};
+use revoada_system::durable_file::{self, DurableFile, FileReaders};
 use serde::Serialize;
 
 use crate::connect::{CommandContext, RespondingNode};

@@ -9,7 +9,7 @@ use revoada::client::content::SharedFile;
 use revoada_core::error::ErrorKind;
 use revoada_core::text::byte_size;
 use revoada_net::backoff::Backoff;
-use revoada_net::durable_file::{DurableFile, FileReaders};
+use revoada_system::durable_file::{DurableFile, FileReaders};
 
 use super::{described, progress_bar};
 use crate::commands::interruption::Interruption;

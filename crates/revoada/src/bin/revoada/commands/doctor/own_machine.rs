@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use revoada::node::config::JobsConfig;
 use revoada_core::declaration::FaceKind;
-use revoada_net::process_stat::boot_id;
 use revoada_scheduler::{MachineCheck, MachineCheckFile, MachineReport};
+use revoada_system::process_stat::boot_id;
 use tokio::time::Instant;
 
 use super::waiting::CheckWait;

@@ -17,8 +17,8 @@ use revoada_attest::NodeKey;
 use revoada_core::cluster_file::ClusterFile;
 use revoada_core::topology::{AsAsked, TopologyStrategy};
 use revoada_mesh::identity::{self, KeyFileError};
-use revoada_net::durable_file::{self, FileReaders};
 use revoada_net::random::random_bytes;
+use revoada_system::durable_file::{self, FileReaders};
 use tokio_util::sync::CancellationToken;
 
 use super::flags::FlagError;

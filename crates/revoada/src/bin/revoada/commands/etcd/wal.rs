@@ -10,7 +10,7 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
 use revoada_mesh::files::{NodeFileSystem as _, SystemFiles};
-use revoada_net::durable_file::{self, FileReaders};
+use revoada_system::durable_file::{self, FileReaders};
 
 /// The log's folder, or a link to it, in the data-dir.
 const LOG: &str = "log";

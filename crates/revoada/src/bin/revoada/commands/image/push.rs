@@ -13,7 +13,7 @@ use revoada_content::ImageDigest;
 use revoada_core::access::{AccessRequest, AccessVerb, GROUP, IMAGES};
 use revoada_core::error::ErrorKind;
 use revoada_core::text::{byte_size, counted};
-use revoada_net::task;
+use revoada_system::task;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 

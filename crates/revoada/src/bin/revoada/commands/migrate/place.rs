@@ -19,11 +19,11 @@ use revoada_core::host_port::HostAndPort;
 use revoada_core::keyspace::space;
 use revoada_core::resource::{Resource, ResourceRef, parse_key, stored};
 use revoada_core::snapshot::{SnapshotContent, SnapshotError, SnapshotReader, inspect, section};
-use revoada_net::durable_file::{DurableFile, FileReaders, folder_of};
 use revoada_store::access::users::SnapshotUsers;
 use revoada_store::{
     ApplyAction, ApplyRequest, MemoryBackend, StoreBackend, StoreError, read_snapshot, verify_snapshot,
 };
+use revoada_system::durable_file::{DurableFile, FileReaders, folder_of};
 
 use super::MigrateArguments;
 use crate::commands::backend_gaps;

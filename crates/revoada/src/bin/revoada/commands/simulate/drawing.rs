@@ -9,7 +9,7 @@ use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
-use revoada_net::durable_file::{DurableFile, FileReaders, folder_of};
+use revoada_system::durable_file::{DurableFile, FileReaders, folder_of};
 
 use crate::failure::CliError;
 

@@ -4,11 +4,11 @@ use std::fs::File;
 use std::io::{self, BufWriter, Seek as _, Write as _};
 use std::path::Path;
 
-use revoada_api::etcd::users_record;
 use revoada_bridges::etcd::{FileError, SnapshotFile};
 use revoada_core::error::ErrorKind;
 use revoada_core::text::counted;
-use revoada_net::durable_file::{DurableFile, FileReaders};
+use revoada_etcd_server::users_record;
+use revoada_system::durable_file::{DurableFile, FileReaders};
 use serde_json::json;
 
 use crate::commands::migrate::{etcd_of, is_ours};

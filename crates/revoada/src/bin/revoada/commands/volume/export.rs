@@ -10,8 +10,8 @@ use futures::StreamExt as _;
 use revoada::client::nomad::NomadRequest;
 use revoada_core::error::ErrorKind;
 use revoada_core::text::counted;
-use revoada_net::durable_file::{DurableFile, FileReaders};
-use revoada_net::task;
+use revoada_system::durable_file::{DurableFile, FileReaders};
+use revoada_system::task;
 use revoada_volume_archive::{ArchiveError, ArchiveSummary, FrameReader};
 use tokio::sync::mpsc;
 

@@ -1,0 +1,1 @@
+../../../../../testing/lagging_keyspace.rs
