@@ -1,89 +1,78 @@
 //! One file per command.
 
-pub mod api_token;
-pub mod apply;
+pub mod access;
+pub mod apps;
 pub mod arguments;
-pub mod audit;
-mod backend_gaps;
-pub mod backup;
-pub mod bench;
-pub mod can;
-pub mod certs;
-pub mod chain;
-pub mod check;
-pub mod cluster_file;
+pub mod cluster;
 pub mod completions;
-pub mod content;
-pub mod context;
-mod declaration_file;
-pub mod declare;
-pub mod delete;
-mod departure;
-pub mod deploy;
-pub mod doctor;
-pub mod down;
-pub mod drain;
-pub mod drill;
 pub mod etcd;
-pub mod events;
-pub mod files;
-pub mod get;
-pub mod guard;
-pub mod health;
-pub mod history;
-pub mod image;
-pub mod ingress;
-pub mod init;
-mod init_components;
-pub mod install;
-mod installation;
 mod interruption;
-pub mod job;
-pub mod join;
-pub mod join_token;
-pub mod key;
-mod kinds;
-pub mod kubeconfig;
-pub mod kubernetes;
-pub mod leave;
-pub mod list;
-pub mod login;
+pub mod machine;
 pub mod man;
-pub mod members;
-pub mod migrate;
-pub mod network;
-pub mod node;
-mod node_logs;
-mod permissions;
-pub mod pods;
-pub mod process;
-pub mod program_logs;
-pub mod ps;
-pub mod ready;
-mod recognize;
-pub mod recover;
-pub mod reshape;
-pub mod role_request;
-pub mod simulate;
-pub mod snapshot;
-pub mod status;
-pub mod target;
-pub mod token;
-pub mod top;
-pub mod trust;
-pub mod ui;
-pub mod undo;
-pub mod up;
-pub mod upgrade;
-pub mod user;
-pub mod volume;
-pub mod watch;
-pub mod witness;
+pub mod resources;
+pub mod trial;
 
 use futures::future::{LocalBoxFuture, ready};
 use revoada_store::admin::RoleRequest;
 
+use self::access::api_token;
+use self::access::audit;
+use self::access::can;
+use self::access::certs;
+use self::access::context;
+use self::access::join_token;
+use self::access::login;
+use self::access::token;
+use self::access::trust;
+use self::access::user;
+use self::apps::deploy;
+use self::apps::image;
+use self::apps::ingress;
+use self::apps::job;
+use self::apps::logs_exec;
+use self::apps::network;
+use self::apps::ps;
+use self::apps::volume;
 use self::arguments::CliCommand;
+use self::cluster::backup;
+use self::cluster::bench;
+use self::cluster::chain;
+use self::cluster::check;
+use self::cluster::cluster_file;
+use self::cluster::drain;
+use self::cluster::events;
+use self::cluster::health;
+use self::cluster::key;
+use self::cluster::kubeconfig;
+use self::cluster::kubernetes;
+use self::cluster::members;
+use self::cluster::recover;
+use self::cluster::role_request;
+use self::cluster::simulate;
+use self::cluster::snapshot;
+use self::cluster::status;
+use self::cluster::top;
+use self::cluster::ui;
+use self::cluster::upgrade;
+use self::machine::doctor;
+use self::machine::init;
+use self::machine::install;
+use self::machine::join;
+use self::machine::leave;
+use self::machine::node;
+use self::resources::apply;
+use self::resources::content;
+use self::resources::delete;
+use self::resources::get;
+use self::resources::history;
+use self::resources::list;
+use self::resources::migrate;
+use self::resources::undo;
+use self::resources::watch;
+use self::trial::down;
+use self::trial::drill;
+use self::trial::process;
+use self::trial::up;
 use crate::connect::CommandContext;
 use crate::failure::CommandOutcome;
 
@@ -117,8 +106,8 @@ pub async fn run(context: &CommandContext, command: CliCommand) -> CommandOutcom
         CliCommand::List(arguments) => Box::pin(list::run(context, arguments)),
         CliCommand::Delete(arguments) => Box::pin(async move { delete::run(context, &arguments).await }),
         CliCommand::Watch(arguments) => Box::pin(watch::run(context, arguments)),
-        CliCommand::Logs(arguments) => Box::pin(pods::logs(context, arguments)),
-        CliCommand::Exec(arguments) => Box::pin(pods::exec(context, arguments)),
+        CliCommand::Logs(arguments) => Box::pin(logs_exec::logs(context, arguments)),
+        CliCommand::Exec(arguments) => Box::pin(logs_exec::exec(context, arguments)),
         CliCommand::Run(arguments) => Box::pin(job::one_off::run(context, arguments)),
         CliCommand::PortForward(arguments) => Box::pin(job::port_forward::run(context, arguments)),
         CliCommand::Secret(arguments) => Box::pin(job::secret::run(context, arguments)),

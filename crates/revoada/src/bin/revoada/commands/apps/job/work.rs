@@ -1,0 +1,161 @@
+//! Sorts the input of `apply` into resources and jobs, and finds the work that nothing runs.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use revoada::client::message::AppliedResource;
+use revoada_core::resource::Resource;
+use revoada_jobspec::PodJob;
+
+use super::compose_cluster;
+use super::input::{PreparedJob, is_job_file, prepare_job_file};
+use super::resource_notes;
+use super::runners::{WorkRunners, is_work};
+use crate::commands::resources::apply::ApplyArguments;
+use crate::commands::resources::files::{ComposeInputFile, InputDocuments};
+use crate::connect::CommandContext;
+use crate::failure::CliError;
+use crate::output::{note, printable};
+
+/// A part of the input.
+pub enum ApplyStep {
+    /// Resources that follow each other.
+    Resources(Vec<Resource>),
+    /// A job.
+    Job(Box<PreparedJob>),
+}
+
+/// The validated input of `apply`.
+#[derive(Default)]
+pub struct AppliedWork {
+    /// Its parts, in order.
+    pub steps: Vec<ApplyStep>,
+    /// The nodes run some of its resources as jobs.
+    pub has_pods: bool,
+    /// The groups and kinds of the resources that nothing runs.
+    idle: BTreeSet<(String, String)>,
+}
+
+impl AppliedWork {
+    /// Translates and validates all jobs. It asks the cluster only if there is work among the documents.
+    pub async fn prepare(
+        context: &CommandContext,
+        documents: InputDocuments,
+        arguments: &ApplyArguments,
+    ) -> Result<Self, CliError> {
+        let InputDocuments {
+            resources,
+            compose,
+            job_folders,
+        } = documents;
+        let job_files: Vec<&Resource> = resources.iter().filter(|one| is_job_file(one)).collect();
+        for warning in arguments.variables.check(&job_files)? {
+            context.out.warn(&printable(&warning));
+        }
+        let mut work = Self::default();
+        if compose.is_empty()
+            && !resources
+                .iter()
+                .any(|one| is_work(one) || resource_notes::is_known(one))
+        {
+            work.steps.push(ApplyStep::Resources(resources));
+            return Ok(work);
+        }
+        let runners = WorkRunners::of(context).await?;
+        if let Some(ComposeInputFile { document, .. }) = compose.first().filter(|_| !runners.has_jobs()) {
+            return Err(document.unserved());
+        }
+        if arguments.variables.is_given() && !job_files.is_empty() && !runners.has_jobs() {
+            let message =
+                "--var and --var-file need a cluster that runs jobs itself, and this one only stores job files";
+            return Err(CliError::invalid(message).hint("give the variables defaults in the job file"));
+        }
+        refuse_shared_projects(&compose, arguments)?;
+        warn_of_unmerged_overrides(context, &compose)?;
+        for pod in resources
+            .iter()
+            .filter(|one| runners.has_jobs() && is_work(one) && !runners.leave_idle(one))
+        {
+            for warning in PodJob::warnings(&pod.content) {
+                note(printable(&format!("warning: {}: {warning}", pod.reference)));
+            }
+            work.has_pods = true;
+        }
+        for resource in resources.iter().filter(|_| runners.has_jobs()) {
+            for warning in resource_notes::warnings(resource, runners.pod_support()) {
+                note(printable(&format!("warning: {}: {warning}", resource.reference)));
+            }
+        }
+        let mut projects = compose.iter().peekable();
+        // The end is a position too.
+        for (position, resource) in resources.into_iter().map(Some).chain([None]).enumerate() {
+            while let Some(ComposeInputFile { document, .. }) = projects.next_if(|file| file.position == position) {
+                let namespace = arguments.namespace.as_deref();
+                let cluster = compose_cluster::ask(context, &document.named(&arguments.compose, namespace)?).await?;
+                let model = document.load(&arguments.compose)?;
+                let mut job = document.prepare(&model, &arguments.compose, namespace, &cluster)?;
+                super::secret::fill_external(context, &mut job).await?;
+                work.steps.push(ApplyStep::Job(Box::new(job)));
+            }
+            match resource {
+                Some(resource) if runners.has_jobs() && is_job_file(&resource) => {
+                    let folder = job_folders.get(&position).map(PathBuf::as_path);
+                    let job = prepare_job_file(&resource, &arguments.variables, folder)?;
+                    work.steps.push(ApplyStep::Job(Box::new(job)));
+                }
+                Some(resource) => work.add(resource, runners),
+                None => {}
+            }
+        }
+        Ok(work)
+    }
+
+    fn add(&mut self, resource: Resource, runners: WorkRunners) {
+        if runners.leave_idle(&resource) {
+            self.idle
+                .insert((resource.reference.group.clone(), resource.reference.kind.clone()));
+        }
+        match self.steps.last_mut() {
+            Some(ApplyStep::Resources(resources)) => resources.push(resource),
+            _ => self.steps.push(ApplyStep::Resources(vec![resource])),
+        }
+    }
+
+    /// Returns true if nothing runs a stored resource, although it is work.
+    pub fn is_idle(&self, result: &AppliedResource) -> bool {
+        self.idle.contains(&(result.group.clone(), result.kind.clone()))
+    }
+}
+
+/// Warns of each file that becomes a job of its own, although it looks like an override of an earlier one.
+fn warn_of_unmerged_overrides(context: &CommandContext, compose: &[ComposeInputFile]) -> Result<(), CliError> {
+    for (at, later) in compose.iter().enumerate() {
+        for earlier in &compose[..at] {
+            if let Some(service) = earlier.document.service_redefined_by(&later.document)? {
+                context.out.warn(&printable(&format!(
+                    "{} is not merged with {}, so both jobs run a service {service}; to merge them, name each file with -f \
+                     and pass --project-name",
+                    later.document.described(),
+                    earlier.document.described(),
+                )));
+                break;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Refuses two Compose files of one project that were not merged: the second would replace the job of the first.
+fn refuse_shared_projects(compose: &[ComposeInputFile], arguments: &ApplyArguments) -> Result<(), CliError> {
+    let mut names = BTreeSet::new();
+    for ComposeInputFile { document, .. } in compose {
+        let name = document.named(&arguments.compose, None)?.name;
+        if !names.insert(name.clone()) {
+            let message =
+                format!("several Compose files have the project name {name}, and are not known to be one project");
+            return Err(CliError::invalid(message)
+                .hint("give each its own `name:`; or, to merge them, name each file with -f and pass --project-name"));
+        }
+    }
+    Ok(())
+}

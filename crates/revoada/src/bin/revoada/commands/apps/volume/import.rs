@@ -1,0 +1,71 @@
+//! `volume import`: fills a volume from a tar archive.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use futures::{StreamExt as _, stream};
+use revoada::client::nomad::NomadRequest;
+use revoada_core::error::ErrorKind;
+use serde_json::Value;
+
+use super::transfer::{call_transfer, follow, report};
+use super::{NamedVolume, call};
+use crate::commands::apps::job::api::if_found;
+use crate::commands::resources::content::add::{open, read_in_thread};
+use crate::commands::resources::content::progress_bar;
+use crate::connect::CommandContext;
+use crate::failure::CliError;
+
+#[derive(Debug, Args)]
+pub struct ImportArguments {
+    #[command(flatten)]
+    volume: NamedVolume,
+    /// The archive, which gzip may have compressed; - for stdin
+    #[arg(long, value_name = "FILE", default_value = "-")]
+    from: PathBuf,
+    /// Replace the files of a volume that exists without asking
+    #[arg(short, long)]
+    yes: bool,
+}
+
+pub async fn run(context: &CommandContext, arguments: &ImportArguments) -> Result<(), CliError> {
+    let (volume, path) = (&arguments.volume, &arguments.from);
+    let (input, size_bytes) = open(path).map_err(|error| CliError::unreadable(path, &error))?;
+    let found = call(context, &volume.request(NomadRequest::get(&volume.path()))).await;
+    let exists = if_found(found)?.is_some();
+    if exists {
+        let question = format!(
+            "the archive will replace all files of the volume {:?}, and its services will restart",
+            volume.name
+        );
+        context.confirm(&question, arguments.yes).await?;
+    }
+    let bar = progress_bar("sending", size_bytes);
+    let (mut chunks, mut read) = read_in_thread(input, bar.clone());
+    // No service stops for a program that has not begun to write the archive.
+    let first = chunks.recv().await;
+    let first = first.ok_or_else(|| CliError::invalid("the archive is empty"))?;
+    let first = first.map_err(|error| CliError::unreadable(path, &error))?;
+    let chunks = stream::iter([Ok(first)]).chain(stream::poll_fn(move |context| chunks.poll_recv(context)));
+
+    let request = NomadRequest::put(&["revoada", "volume", &volume.name, "import"], &Value::Null);
+    let request = volume.request(request.with("replace", &(exists || arguments.yes).to_string()));
+    let client = context.find().await?.client;
+    let begun = call_transfer(context, &request)
+        .await
+        .map_err(|error| match error.kind() {
+            ErrorKind::Conflict if !exists => error.hint("run the command again"),
+            _ => error,
+        })?;
+    let id = begun.transfer.id.to_string();
+    let upload = NomadRequest::put(&["revoada", "transfer", &id, "archive"], &Value::Null);
+    // The record has the outcome, also if the connection broke when the node refused the rest.
+    let uploaded = client.nomad_upload(&upload, chunks.boxed()).await;
+    bar.finish_and_clear();
+    let ended = follow(context, begun, "importing").await?;
+    report(context, &ended).map_err(|failure| match (read.try_recv(), uploaded) {
+        (Ok(Err(error)), _) => CliError::unreadable(path, &error),
+        (_, Err(error)) if error.kind() == ErrorKind::Denied => error.into(),
+        _ => failure,
+    })
+}

@@ -1,0 +1,147 @@
+//! `drain`: moves the work off a node, and its vote if another node can take it.
+
+use std::time::Duration;
+
+use clap::Args;
+use revoada_core::error::ErrorKind;
+use revoada_core::roles::{MemberLiveness, NodeState};
+use revoada_core::text::{enumerated, shell_word};
+use revoada_store::admin::departure::Departure;
+use revoada_store::admin::{ClusterStatus, GrantedRoleRequest, RoleRequest};
+use serde::Serialize;
+
+use super::role_request::{self, OfNode};
+use crate::commands::apps::job::drain::{self as allocations, StayingAllocation};
+use crate::commands::apps::volume::evacuate;
+use crate::connect::CommandContext;
+use crate::failure::{CliError, CommandExit, CommandOutcome};
+use crate::output::{note, printable};
+
+/// Moves the work off a node, before its machine is rebooted
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  revoada drain node-1 --wait && ssh server-1 reboot
+  revoada drain node-1 --wait --deadline 0s     stops a database at once
+  revoada drain node-1 --wait --move-volumes    takes its data along
+  revoada restore node-1                        ends the drain
+
+Services move to other nodes, one replica at a time. Kubernetes' Pods are
+evicted first. Work that cannot move, such as a database with a volume on the
+node, is named. It runs until the deadline, and starts again after `restore`.
+
+If the node votes, a worker takes its vote. Without a worker, it keeps the vote.
+
+With --wait, the command returns when the node runs nothing any more. It exits
+with 6 if the cluster would lose its majority without the node.")]
+pub struct DrainArguments {
+    #[command(flatten)]
+    of: OfNode,
+    /// Time after which the jobs that are still on the node are stopped [default: 1h]
+    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
+    deadline: Option<Duration>,
+    /// Moves the volumes of jobs to other nodes; each service stops while its volume is copied
+    #[arg(long)]
+    move_volumes: bool,
+    /// Leaves Kubernetes' Pods on the node; jobs move anyway
+    #[arg(long)]
+    keep_pods: bool,
+}
+
+/// The result of the command.
+#[derive(Serialize)]
+struct DrainOutcome {
+    #[serde(flatten)]
+    granted: GrantedRoleRequest,
+    /// No other node can take the node's vote.
+    keeps_vote: bool,
+    /// The allocations that stop at the deadline, or did so.
+    cannot_move: Vec<StayingAllocation>,
+    moved_volumes: Vec<evacuate::MovedVolume>,
+}
+
+pub async fn run(context: &CommandContext, arguments: &DrainArguments) -> CommandOutcome {
+    let DrainArguments { of, deadline, .. } = arguments;
+    let departure = match arguments.keep_pods {
+        true => Departure::DrainKeepingPods,
+        false => Departure::Drain,
+    };
+    let granted = role_request::depart(context, &of.node, departure, of.wait).await?;
+    let node = granted.node.as_str();
+    // The drain has succeeded even if the cluster does not answer this.
+    let status = context.find().await.map(|found| found.status);
+    let keeps_vote = status.as_ref().is_ok_and(|status| keeps_vote(status, node));
+    if keeps_vote && !context.out.is_json() {
+        note(format!("{node} keeps its vote, because no worker can take it"));
+    }
+    let mut moved_volumes = Vec::new();
+    if arguments.move_volumes {
+        moved_volumes = evacuate::move_volumes(context, node).await?;
+    }
+    role_request::warn_of_volumes(context, node).await;
+    if let Some(deadline) = deadline {
+        allocations::set_deadline(context, node, *deadline).await?;
+    }
+    let cannot_move = if of.wait {
+        // The wait may take an hour, and another voter may fail meanwhile.
+        refuse_loss_of_majority(&status?, node)?;
+        let stayed = allocations::wait_until_empty(context, node).await?;
+        let status = context.find().await?.status;
+        refuse_loss_of_majority(&status, node)?;
+        if let Some(warning) = shared_risk(&status, node) {
+            context.out.warn(&warning);
+        }
+        stayed
+    } else {
+        allocations::note_allocations(context, node).await
+    };
+    let text = role_request::outcome_text(RoleRequest::Drain, &granted);
+    let outcome = DrainOutcome {
+        granted,
+        keeps_vote,
+        cannot_move,
+        moved_volumes,
+    };
+    context.out.value(&outcome, || text)?;
+    Ok(CommandExit::Done)
+}
+
+fn keeps_vote(status: &ClusterStatus, node: &str) -> bool {
+    let mut named = status.nodes.iter().filter(|one| one.name == node);
+    named.any(|one| status.is_irreplaceable_voter(one))
+}
+
+/// Returns a warning if the majority needs one of the drained voters, which may all be about to reboot.
+fn shared_risk(status: &ClusterStatus, node: &str) -> Option<String> {
+    let voters = status.nodes.iter().filter(|one| one.voter);
+    let drained = voters.filter(|one| one.state == NodeState::Draining && one.membership != MemberLiveness::Dead);
+    let names: Vec<String> = drained.map(|one| printable(&one.name)).collect();
+    let is_risk = names.len() > 1 && names.len() as u64 > status.cluster.redundancy.survives;
+    (is_risk && keeps_vote(status, node)).then(|| {
+        format!(
+            "{} are drained and still vote, so the cluster loses its majority if they are down together; reboot and \
+             restore one at a time",
+            enumerated(&names)
+        )
+    })
+}
+
+fn refuse_loss_of_majority(status: &ClusterStatus, node: &str) -> Result<(), CliError> {
+    if !status
+        .nodes
+        .iter()
+        .any(|one| one.name == node && status.depends_on(one))
+    {
+        return Ok(());
+    }
+    let remedy = match status.cluster.redundancy.voters {
+        1 => "to reboot it all the same, run the command without --wait",
+        _ => "start the voters that `revoada status` shows as down, and run the command again",
+    };
+    let message = format!("the cluster would lose its majority without {node}, so it is not safe to reboot");
+    let hint = format!(
+        "{remedy}; the drain goes on until `revoada restore {}`",
+        shell_word(node)
+    );
+    Err(CliError::new(ErrorKind::Conflict, message).hint(hint))
+}
