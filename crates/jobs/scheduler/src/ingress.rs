@@ -3,6 +3,8 @@
 //! Routes are not stored. They are derived from the newest version of each job and from the stored Ingresses, so a
 //! [`RouteRecord`] holds only what cannot be derived: who asked first, and what a user with host access has asked for.
 
+pub(crate) mod replicas;
+pub(crate) mod routes;
 mod sources;
 
 use std::sync::Arc;

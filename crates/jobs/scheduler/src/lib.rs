@@ -9,46 +9,51 @@
 
 #![warn(clippy::unwrap_used)]
 
+mod clock;
+mod dispatch;
+mod jobs;
+mod memory;
+mod nodes;
+mod placement;
+mod settle;
+mod updates;
+mod volumes;
+
 mod agent;
-mod backup;
-mod bound_volume;
 mod command;
 mod id;
 mod ingress;
 pub mod limits;
 mod machine_check;
-mod mirror;
-mod mirror_options;
-mod mirror_summary;
+mod mirrors;
 mod monitoring;
 mod network;
 mod pods;
 mod recorded_image;
 mod records;
 pub mod rollout_rules;
-mod scheduler;
 mod spec;
 mod state;
-mod transfer;
-mod volume;
+#[cfg(test)]
+mod tests;
 
 pub use agent::*;
-pub use backup::*;
-pub use bound_volume::*;
 pub use command::*;
 pub use id::*;
 pub use ingress::*;
 pub use machine_check::*;
-pub use mirror::*;
-pub use mirror_options::*;
-pub use mirror_summary::*;
+pub use mirrors::options::*;
+pub use mirrors::records::*;
+pub use mirrors::summary::*;
 pub use monitoring::*;
 pub use network::*;
 pub use pods::*;
 pub use recorded_image::*;
 pub use records::*;
-pub use scheduler::*;
+pub use settle::*;
 pub use spec::*;
 pub use state::*;
-pub use transfer::*;
-pub use volume::*;
+pub use volumes::backup_records::*;
+pub use volumes::bound::*;
+pub use volumes::records::*;
+pub use volumes::transfer_records::*;

@@ -10,12 +10,12 @@ use imbl::{OrdMap, OrdSet};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::scheduler::SchedulerMemory;
 use super::{
     AddressLease, Allocation, DataClaim, DataClaimKey, JobDeployment, JobEvaluation, JobNamespace, JobRecord,
     JobVariable, JobVersion, NamespacedName, NetworkSettings, PodService, RecordIndexes, VolumeKey, VolumeRecord,
     VolumeTransfer, WorkId, WorkNode,
 };
+use crate::settle::SchedulerMemory;
 
 /// A table of the state. Its letter begins the keys of its records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

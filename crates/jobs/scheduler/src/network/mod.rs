@@ -7,10 +7,12 @@
 //! A network is only a name in a namespace. Two allocations reach each other if they have one in common. Rejected: a subnet
 //! for each network, which needs several addresses for one container, and a size that the user has to guess.
 
+pub(crate) mod addresses;
 mod connectivity;
 mod directory;
 mod feed;
 mod names;
+pub(crate) mod pod_services;
 mod range;
 mod records;
 mod summary;

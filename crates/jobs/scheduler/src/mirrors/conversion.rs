@@ -1,0 +1,196 @@
+//! The beginning of a mirrored volume: empty, or with the files of an ordinary volume.
+//!
+//! The ordinary volume gets another name at once, and is only read from then on. It is deleted when all copies have its files.
+//! Until the first copy has them, it returns if no job asks for the mirror any more.
+
+use revoada_core::text::byte_size;
+
+use super::copies::{trial_obstacle, unfit_reason};
+use crate::volumes::data_claims::NAMED_VOLUME;
+use crate::{
+    DataClaim, MirrorOptions, MirrorRecord, MirroredVolume, NamespacedName, VolumeConversion, VolumeId, VolumeKey,
+    VolumeRecord, VolumeStatus, WorkId, WorkState,
+};
+
+/// The part of a volume's size that files can use, in percent. ext4 needs the rest.
+const USABLE_PERCENT: u64 = 90;
+
+fn key_aside(key: &VolumeKey, id: VolumeId) -> VolumeKey {
+    VolumeKey {
+        name: format!("{}.unmirrored-{:08x}", key.name, id.0 >> 32),
+        ..key.clone()
+    }
+}
+
+impl WorkState {
+    /// Returns a new volume whose writer is on `node`. It replaces the ordinary volume of its name on that node.
+    pub(super) fn new_mirror(
+        &mut self,
+        volume: NamespacedName,
+        options: MirrorOptions,
+        node: WorkId,
+    ) -> MirroredVolume {
+        let id = VolumeId(self.draw().0 as u64);
+        if let Some(deleted) = self.volume_record_of(&volume).cloned() {
+            self.remove::<VolumeRecord>(&deleted.key);
+        }
+        let mut named = self.volumes_named(&volume.namespace, &volume.name);
+        let original = named
+            .find(|one| one.key.node == node && one.status == VolumeStatus::Active)
+            .cloned();
+        drop(named);
+        let conversion = original.map(|original| VolumeConversion {
+            original: key_aside(&original.key, id),
+            former_users: self.allocations_using(&original).iter().map(|one| one.id).collect(),
+            is_filled: false,
+        });
+        self.set_namesakes_aside(&volume, id);
+        self.drop_claims_on(&volume);
+        let mut mirror = MirroredVolume {
+            volume,
+            options,
+            record: MirrorRecord::new(id, options.size_bytes, options.min_copies),
+            conversion,
+            cluster_epoch: self.memory.mirrors.cluster_epoch,
+            ..MirroredVolume::default()
+        };
+        if let Some(node) = self.member_node(node).cloned()
+            && let Some(first) = self.add_copy(&mut mirror, &node)
+        {
+            // Every copy of a volume that is not formatted can be promoted.
+            let _ = mirror.record.promote(first);
+        }
+        mirror
+    }
+
+    /// Renames and releases the ordinary volumes that have the name of a mirrored one.
+    pub(super) fn set_namesakes_aside(&mut self, volume: &NamespacedName, id: VolumeId) {
+        let namesakes = self.volumes_named(&volume.namespace, &volume.name);
+        for old in Vec::from_iter(namesakes.filter(|one| !one.is_mirrored()).cloned()) {
+            self.remove::<VolumeRecord>(&old.key);
+            let status = match old.status {
+                VolumeStatus::Active | VolumeStatus::Released => VolumeStatus::Released,
+                VolumeStatus::Deleting => VolumeStatus::Deleting,
+            };
+            let renamed = VolumeRecord {
+                key: key_aside(&old.key, id),
+                ..(*old).clone()
+            };
+            self.set_volume_status(&renamed, status);
+        }
+    }
+
+    /// Frees the instances that a volume has held on a node.
+    pub(super) fn drop_claims_on(&mut self, volume: &NamespacedName) {
+        let entry = format!("{NAMED_VOLUME}{}", volume.name);
+        let claims = self.claims_in(&volume.namespace);
+        for claim in Vec::from_iter(claims.filter(|claim| claim.volumes.contains(&entry)).cloned()) {
+            let mut rest = (*claim).clone();
+            rest.volumes.retain(|other| *other != entry);
+            if rest.volumes.is_empty() {
+                self.remove::<DataClaim>(&claim.key);
+            } else {
+                self.put(rest);
+            }
+        }
+    }
+
+    pub(super) fn advance_conversion(&mut self, mirror: &mut MirroredVolume) {
+        let Some(mut conversion) = mirror.conversion.take() else {
+            return;
+        };
+        conversion.former_users.retain(|id| self.may_allocation_run(*id));
+        conversion.former_users.iter().for_each(|id| self.displace(*id));
+        let original = self.get::<VolumeRecord>(&conversion.original).cloned();
+        if let Some(original) = original.as_ref().filter(|_| conversion.is_filled) {
+            mirror.converted_from = Some(original.engine_name.clone());
+        }
+        if conversion.is_filled && !self.is_degraded(mirror) {
+            if let Some(original) = original {
+                self.set_volume_status(&original, VolumeStatus::Deleting);
+            }
+            return;
+        }
+        // After a recovery, the record may not know that the volume was filled and used.
+        let is_undecided = !conversion.is_filled && !mirror.record.recovering;
+        let is_lost = self.member_node(conversion.original.node).is_none();
+        match original.filter(|_| is_undecided && (is_lost || !self.is_asked_for(&mirror.volume))) {
+            Some(original) => self.undo_conversion(mirror, &original),
+            None => mirror.conversion = Some(conversion),
+        }
+    }
+
+    /// Returns true if a stored job or a PersistentVolume asks for a volume to be mirrored.
+    fn is_asked_for(&self, volume: &NamespacedName) -> bool {
+        if self.get::<crate::BoundVolume>(volume).is_some() {
+            return true;
+        }
+        self.mounts_in(&volume.namespace).iter().any(|mounts| {
+            let mut indexes = 0..mounts.group.count.clamp(1, crate::limits::MIRRORS_MAX as u32);
+            indexes.any(|index| mounts.group.declared_mirror(&volume.name, index).is_some())
+        })
+    }
+
+    fn undo_conversion(&mut self, mirror: &mut MirroredVolume, original: &VolumeRecord) {
+        Self::begin_deletion(mirror);
+        mirror.users.iter().for_each(|id| self.displace(*id));
+        if let Some(mirrored) = self.volume_record_of(&mirror.volume).cloned() {
+            self.remove::<VolumeRecord>(&mirrored.key);
+        }
+        self.remove::<VolumeRecord>(&original.key);
+        self.put(VolumeRecord {
+            key: VolumeKey {
+                name: mirror.volume.name.clone(),
+                ..original.key.clone()
+            },
+            status: VolumeStatus::Active,
+            ..original.clone()
+        });
+        self.memory.mark_blocked();
+    }
+
+    /// Returns true if a mirrored volume still needs the files of an ordinary one.
+    pub(in crate::settle) fn is_being_converted(&self, key: &VolumeKey) -> bool {
+        let mut conversions = self.live_mirrors().filter_map(|mirror| mirror.conversion.as_ref());
+        conversions.any(|one| !one.is_filled && one.original == *key)
+    }
+
+    /// Returns the reason why imported files cannot replace those of a volume.
+    pub(in crate::settle) fn import_problem(&self, volume: &NamespacedName, bytes: u64) -> Option<String> {
+        let mirror = self.mirror_named(&volume.namespace, &volume.name)?;
+        let size_bytes = mirror.record.wanted_size_bytes;
+        (bytes > size_bytes / 100 * USABLE_PERCENT).then(|| {
+            format!(
+                "the files have {}, which does not fit into the mirrored volume of {}; first run: revoada volume grow {} \
+                 --size SIZE",
+                byte_size(bytes),
+                byte_size(size_bytes),
+                mirror.as_arguments()
+            )
+        })
+    }
+
+    /// Replaces a mirrored volume by a new one with the files that an import has put into an ordinary volume on `node`.
+    ///
+    /// Unless a job `is_running` with it, the volume stays ordinary until its next placement. A restore of the cluster fills
+    /// all volumes first, and then expects each one where it has put it.
+    pub(in crate::settle) fn mirror_again(&mut self, old: &MirroredVolume, node: WorkId, is_running: bool) {
+        let mut replaced = old.clone();
+        Self::begin_deletion(&mut replaced);
+        self.put(replaced);
+        let obstacle = self
+            .member_node(node)
+            .map(|node| unfit_reason(node).or_else(|| trial_obstacle(node)));
+        if is_running && obstacle == Some(None) {
+            let grown = MirrorOptions {
+                size_bytes: old.record.wanted_size_bytes,
+                ..old.options
+            };
+            let new = MirroredVolume {
+                options: old.options,
+                ..self.new_mirror(old.volume.clone(), grown, node)
+            };
+            self.write_mirror(new);
+        }
+    }
+}

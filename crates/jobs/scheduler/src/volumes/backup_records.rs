@@ -1,0 +1,78 @@
+//! The options of jobs for the backups of their volumes, and the records of restored volumes.
+
+use serde::{Deserialize, Serialize};
+
+use crate::{EngineCopy, ImageVolumeOwner, JobSpec, TaskGroup, TaskSpec, VolumeKey};
+
+/// The key in the metadata of a job, a group or a task with one of [`BACKUP_METHODS`].
+pub const META_BACKUP: &str = "revoada.backup";
+/// The key in such metadata with a shell command that writes a dump into the task's volumes.
+pub const META_BACKUP_DUMP: &str = "revoada.backup-dump";
+/// The values of [`META_BACKUP`].
+pub const BACKUP_METHODS: [&str; 3] = ["pause", "live", "skip"];
+
+/// The treatment of a task while its volumes are backed up.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum BackupMethod {
+    /// It is paused for a moment, so that the backup shows one instant.
+    Pause,
+    /// It keeps running.
+    Live,
+    /// This shell command runs in it first, and it keeps running.
+    Dump(String),
+    /// It keeps running, and the volumes that only such tasks use are left out.
+    Skip,
+}
+
+impl BackupMethod {
+    /// Returns the method of a task: its own, or else that of its group or its job. An unknown word counts as `pause`.
+    pub fn of(job: &JobSpec, group: &TaskGroup, task: &TaskSpec) -> Self {
+        let mut named = [&task.meta, &group.meta, &job.meta].into_iter().filter_map(|meta| {
+            Some(
+                match (meta.get(META_BACKUP_DUMP), meta.get(META_BACKUP).map(String::as_str)) {
+                    (Some(command), _) => Self::Dump(command.clone()),
+                    (None, Some("live")) => Self::Live,
+                    (None, Some("skip")) => Self::Skip,
+                    (None, Some(_)) => Self::Pause,
+                    (None, None) => return None,
+                },
+            )
+        });
+        named.next().unwrap_or(Self::Pause)
+    }
+}
+
+/// The owner of a volume at the time of its backup. A restore that creates the volume records it, so that its job finds it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct VolumeOwner {
+    /// The job that first mounted it; empty if none is known.
+    pub job: String,
+    /// The instance whose image declares it.
+    pub image: Option<ImageVolumeOwner>,
+}
+
+/// The place to which a volume of a snapshot was restored, before that snapshot itself.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RestoredVolume {
+    /// Its record in the snapshot.
+    pub former: VolumeKey,
+    /// `docker` or `podman`.
+    pub engine: String,
+    /// The volume of an engine that has its files now.
+    pub copy: EngineCopy,
+}
+
+/// Data of a group that is on its node's disk but in no volume.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct HostData {
+    /// The job's namespace.
+    pub namespace: String,
+    /// The job.
+    pub job: String,
+    /// The group.
+    pub group: String,
+    /// A path of the node, the name of a host volume, or `ephemeral disk`.
+    pub place: String,
+}

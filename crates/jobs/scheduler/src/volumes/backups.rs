@@ -1,0 +1,85 @@
+//! The part of the scheduler in backups: what they leave out, and the records after a backup and after a restore.
+
+use super::commands::GroupMounts;
+use super::data_claims::{NAMED_VOLUME, volumes_of};
+use crate::{
+    BackupMethod, HostData, JobRecord, RestoredVolume, VolumeKey, VolumeRecord, VolumeStatus, WorkNode, WorkState,
+};
+
+impl WorkState {
+    /// Returns true if stored jobs use a volume, and all of them have opted out of backups.
+    pub fn is_left_out_of_backups(&self, volume: &VolumeRecord) -> bool {
+        let mut users = self.mounts_in(&volume.key.namespace);
+        users.retain(|group| group.uses(volume));
+        let opts_out = |GroupMounts { job, group, .. }: &GroupMounts<'_>| {
+            let mut methods = group.tasks.iter().map(|task| BackupMethod::of(job, group, task));
+            methods.all(|method| method == BackupMethod::Skip)
+        };
+        !users.is_empty() && users.iter().all(opts_out)
+    }
+
+    /// Returns the places outside volumes to which stored jobs write. No backup holds them.
+    pub fn host_data(&self) -> Vec<HostData> {
+        let mut found = Vec::new();
+        let jobs = self.all::<JobRecord>().filter_map(|job| self.newest_version(&job.key));
+        for job in jobs.map(|version| &version.job).filter(|job| job.parent_id.is_empty()) {
+            for group in &job.task_groups {
+                let places = volumes_of(group, 0).into_iter();
+                let places = places.filter(|place| !place.starts_with(NAMED_VOLUME));
+                found.extend(places.map(|place| HostData {
+                    namespace: job.namespace.clone(),
+                    job: job.id.clone(),
+                    group: group.name.clone(),
+                    place,
+                }));
+            }
+        }
+        found
+    }
+
+    pub(crate) fn note_backup(&mut self, volumes: &[VolumeKey], time_ns: u64) {
+        for key in volumes {
+            // A released volume becomes active again only for an allocation that is newer than its last change.
+            let is_returning = self.get::<VolumeRecord>(key).is_some_and(|volume| {
+                volume.status == VolumeStatus::Released && !self.allocations_using(volume).is_empty()
+            });
+            if !is_returning && let Some(volume) = self.edit::<VolumeRecord>(key) {
+                volume.backup_ns = Some(time_ns);
+            }
+        }
+    }
+
+    /// Points the records of a snapshot at their restored files. Their nodes may be newer than the snapshot.
+    pub(crate) fn relocate_restored(&mut self, volumes: &[RestoredVolume]) {
+        for RestoredVolume { former, engine, copy } in volumes {
+            let Some(status) = self.get::<VolumeRecord>(former).map(|volume| volume.status) else {
+                continue;
+            };
+            let node = WorkNode {
+                id: copy.node,
+                name: copy.node_name.clone(),
+                ..WorkNode::default()
+            };
+            self.relocate_volume(former, &node, engine, &copy.engine_name);
+            let key = VolumeKey {
+                node: copy.node,
+                ..former.clone()
+            };
+            if let Some(restored) = self.edit::<VolumeRecord>(&key) {
+                restored.status = status;
+            }
+        }
+    }
+
+    /// Marks the records that only a claim of a restored snapshot has named. Their volumes may have moved since.
+    pub(crate) fn mark_restored_claims(&mut self) {
+        let unconfirmed = self
+            .all::<VolumeRecord>()
+            .filter(|volume| volume.engine.is_empty() && !volume.is_mirrored());
+        for key in unconfirmed.map(|volume| volume.key.clone()).collect::<Vec<_>>() {
+            if let Some(volume) = self.edit::<VolumeRecord>(&key) {
+                volume.is_from_snapshot = true;
+            }
+        }
+    }
+}

@@ -1,0 +1,13 @@
+//! Data on nodes: volumes, host paths, and their moves and backups. `mirrors` has the mirrored volumes.
+
+pub(crate) mod backup_records;
+pub(crate) mod backups;
+pub(crate) mod bound;
+pub(crate) mod commands;
+pub(crate) mod data_claims;
+pub(crate) mod host_paths;
+pub(crate) mod placement;
+pub(crate) mod records;
+pub(crate) mod reports;
+pub(crate) mod transfer_records;
+pub(crate) mod transfers;

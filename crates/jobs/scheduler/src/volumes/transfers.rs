@@ -1,0 +1,506 @@
+//! The decisions of a volume's move or import.
+//!
+//! The valid copy is always the one that the volume's record names. A transfer stops the volume's users, has a new volume of the
+//! engine filled, and changes the record in one commit. Nothing ever writes to the original, and only a copy that no record
+//! names is deleted. So a failure at any step leaves one valid copy. Each attempt fills a volume with a new name, so the work of
+//! a former leader cannot reach the copy of the next one.
+
+use std::sync::Arc;
+
+use super::commands::as_arguments;
+use super::data_claims::{NAMED_VOLUME, shared_volume};
+use crate::jobs::evaluations::EvaluationCause;
+use crate::jobs::instances::MIGRATED;
+use crate::nodes::sanitize::bounded_text;
+use crate::placement::ranking::NodeRanking;
+use crate::{
+    DataClaim, DesiredStatus, EngineCopy, FilledVolume, JobNamespace, JobType, JobVersion, NamespacedName,
+    TransferCommand, TransferPhase, TransferStep, VolumeKey, VolumeOwner, VolumeRecord, VolumeStatus, VolumeTransfer,
+    WorkId, WorkNode, WorkNodeStatus, WorkRefused, WorkState, engine_name_part, engine_volume_prefix, limits,
+};
+
+/// The beginning of the part that a copy has in its engine's name, between the node's prefix and the namespace.
+const COPY_MARK: &str = "copy-";
+
+/// Returns `NAMESPACE.NAME` if the rest of an engine's name, after the node's prefix, is that of a copy. The name of a volume
+/// that a job has created has no further part.
+pub(crate) fn name_of_copy(rest: &str) -> Option<&str> {
+    let (_, name) = rest.strip_prefix(COPY_MARK)?.split_once('.')?;
+    name.contains('.').then_some(name)
+}
+
+fn copy_of(record: &VolumeRecord) -> EngineCopy {
+    EngineCopy {
+        node: record.key.node,
+        node_name: record.node_name.clone(),
+        engine_name: record.engine_name.clone(),
+    }
+}
+
+/// Returns true for a name that Docker and Compose accept for a volume.
+pub fn is_plain_volume_name(name: &str) -> bool {
+    name.len() <= limits::IMPORTED_NAME_BYTES_MAX
+        && name.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && name
+            .chars()
+            .all(|letter| letter.is_ascii_alphanumeric() || "_.-".contains(letter))
+}
+
+/// A group of a job that is not stopped and names a volume.
+struct ActiveUser {
+    version: Arc<JobVersion>,
+    position: usize,
+}
+
+impl WorkState {
+    /// Returns the transfers of the volumes with a name that have not ended.
+    pub fn active_transfers<'a>(&'a self, volume: &'a NamespacedName) -> impl Iterator<Item = &'a Arc<VolumeTransfer>> {
+        let all = self.all::<VolumeTransfer>();
+        all.filter(move |transfer| transfer.is_active() && transfer.volume == *volume)
+    }
+
+    /// Returns the reason why the users of a volume wait, while it is moved or replaced.
+    pub(crate) fn wait_for_transfer(&self, volume: &VolumeRecord) -> Option<String> {
+        let is_of_it = |one: &&Arc<VolumeTransfer>| {
+            let original = one.original.as_ref().filter(|_| one.is_active());
+            original.is_some_and(|original| one.key_on(original.node) == volume.key)
+        };
+        let transfer = self.all::<VolumeTransfer>().find(is_of_it)?;
+        let VolumeKey { namespace, name, .. } = &volume.key;
+        Some(format!(
+            "waits while its volume {name} is being {} to {}; to end that, run: revoada volume cancel {}",
+            match (&transfer.restored, transfer.is_import) {
+                (Some(_), _) => "restored",
+                (None, true) => "imported",
+                (None, false) => "moved",
+            },
+            transfer.target.node_name,
+            as_arguments(namespace, name)
+        ))
+    }
+
+    /// Returns true if a volume of a node's engine is an outdated original. A report may have it also after its deletion.
+    pub(crate) fn was_replaced_by_transfer(&self, node: WorkId, engine_name: &str) -> bool {
+        let done = self
+            .all::<VolumeTransfer>()
+            .filter(|one| one.phase == TransferPhase::Done);
+        let mut originals = done.filter_map(|one| one.original.as_ref());
+        originals.any(|original| original.node == node && original.engine_name == engine_name)
+    }
+
+    /// Returns the leader's next step; none if the transfer needs no more.
+    pub fn transfer_step(&self, id: WorkId) -> Option<TransferStep> {
+        let transfer = self.get::<VolumeTransfer>(&id)?;
+        if transfer.is_active() {
+            let problem = self.transfer_problem(transfer).or_else(|| self.new_user(transfer));
+            return Some(match problem {
+                Some(reason) => TransferStep::Execute(TransferCommand::Fail { transfer: id, reason }),
+                None if self.has_running_users(transfer) => TransferStep::Wait,
+                None => TransferStep::Copy,
+            });
+        }
+        let valid = match transfer.phase {
+            TransferPhase::Done => Some(&transfer.target),
+            _ => transfer.original.as_ref(),
+        };
+        let valid = valid.and_then(|valid| self.recorded_successor(valid));
+        let mut steps = transfer.obsolete.iter().cloned().filter_map(|copy| {
+            // If the new copy was lost, the outdated original is the last one.
+            let is_last = valid.is_none() && transfer.original.as_ref() == Some(&copy);
+            if is_last || self.record_of(&copy).is_some() || self.get::<WorkNode>(&copy.node).is_none() {
+                return Some(TransferStep::Execute(TransferCommand::Forget { transfer: id, copy }));
+            }
+            let is_ready = |copy: &EngineCopy| {
+                let node = self.get::<WorkNode>(&copy.node);
+                node.is_some_and(|node| node.status == WorkNodeStatus::Ready)
+            };
+            let (obsolete, valid) = (copy, valid.clone());
+            (is_ready(&obsolete) && valid.iter().all(is_ready)).then_some(TransferStep::Delete { obsolete, valid })
+        });
+        let waiting = (!transfer.obsolete.is_empty()).then_some(TransferStep::Wait);
+        steps.next().or(waiting)
+    }
+
+    /// Returns the record of a copy. A node that shares its engine may have adopted it.
+    fn record_of(&self, copy: &EngineCopy) -> Option<&Arc<VolumeRecord>> {
+        self.all::<VolumeRecord>()
+            .find(|record| record.engine_name == copy.engine_name)
+    }
+
+    /// Returns a copy if it is the valid one, or else the valid copy that later transfers have replaced it with.
+    fn recorded_successor(&self, copy: &EngineCopy) -> Option<EngineCopy> {
+        let next = |copy: &&EngineCopy| {
+            let mut done = self
+                .all::<VolumeTransfer>()
+                .filter(|one| one.phase == TransferPhase::Done);
+            Some(&done.find(|one| one.original.as_ref() == Some(*copy))?.target)
+        };
+        let mut copies = std::iter::successors(Some(copy), next);
+        copies
+            .find_map(|copy| self.record_of(copy))
+            .map(|record| copy_of(record))
+    }
+
+    /// Returns true if a transfer of a volume is stored, whose unfinished copies a report may still have.
+    pub(crate) fn has_transfers_of(&self, namespace: &str, name: &str) -> bool {
+        let is_of_it = |one: &Arc<VolumeTransfer>| {
+            engine_name_part(&one.volume.namespace) == namespace && engine_name_part(&one.volume.name) == name
+        };
+        self.all::<VolumeTransfer>().any(is_of_it)
+    }
+
+    /// Forgets all transfers after a restore. They may have ended since the snapshot, so any of their copies may be in use.
+    pub(crate) fn forget_transfers(&mut self) {
+        for id in self.all::<VolumeTransfer>().map(|one| one.id).collect::<Vec<_>>() {
+            self.remove::<VolumeTransfer>(&id);
+        }
+    }
+
+    fn original_of(&self, transfer: &VolumeTransfer) -> Option<&Arc<VolumeRecord>> {
+        let original = transfer.original.as_ref()?;
+        let record = self.get::<VolumeRecord>(&transfer.key_on(original.node));
+        let is_wanted = |status| {
+            status == VolumeStatus::Active || (status == VolumeStatus::Released && transfer.restored.is_some())
+        };
+        record.filter(|record| record.engine_name == original.engine_name && is_wanted(record.status))
+    }
+
+    fn has_running_users(&self, transfer: &VolumeTransfer) -> bool {
+        let original = self.original_of(transfer);
+        original.is_some_and(|record| {
+            // The Pods of a silent node cannot end, and a restore on another node does not have to wait for them.
+            let holder = self
+                .holder_of(&transfer.volume)
+                .and_then(|node| self.get::<WorkNode>(&node));
+            let is_held = holder.is_some_and(|node| node.status != WorkNodeStatus::Down);
+            is_held || !self.allocations_using(record).is_empty()
+        })
+    }
+
+    /// Returns the reason to end a transfer whose volume has got a user that the scheduler did not hold back.
+    fn new_user(&self, transfer: &VolumeTransfer) -> Option<String> {
+        let users = self.allocations_using(self.original_of(transfer)?);
+        let user = users.iter().find(|one| one.desired == DesiredStatus::Run)?;
+        Some(format!(
+            "{} has begun to use the volume; stop its job first",
+            user.name()
+        ))
+    }
+
+    fn active_users(&self, record: &VolumeRecord) -> Vec<ActiveUser> {
+        let users = self.volume_users(record).into_iter().filter_map(|user| {
+            let version = self.newest_version(&NamespacedName::new(&record.key.namespace, user.job));
+            let version = version.filter(|version| !version.stop)?.clone();
+            let position = version
+                .job
+                .task_groups
+                .iter()
+                .position(|group| group.name == user.group)?;
+            Some(ActiveUser { version, position })
+        });
+        users.collect()
+    }
+
+    /// Returns the reason why a transfer cannot begin or go on.
+    fn transfer_problem(&self, transfer: &VolumeTransfer) -> Option<String> {
+        let (name, target) = (&transfer.volume.name, &transfer.target);
+        let is_restore = transfer.restored.is_some();
+        let source = transfer.original.iter().filter(|_| !is_restore);
+        for EngineCopy { node, node_name, .. } in source.chain([target]) {
+            match self.get::<WorkNode>(node).map(|node| node.status) {
+                Some(WorkNodeStatus::Ready) => {}
+                Some(_) => return Some(format!("the node {node_name} is not responding")),
+                None => return Some(format!("the node {node_name} was removed")),
+            }
+        }
+        let is_other = |record: &&Arc<VolumeRecord>| match &transfer.original {
+            Some(original) => record.key.node == target.node && target.node != original.node,
+            None => record.key.node == target.node || (record.status == VolumeStatus::Active && !is_restore),
+        };
+        if let Some(other) = self.volumes_named(&transfer.volume.namespace, name).find(is_other) {
+            return Some(format!("the node {} has another volume {name:?}", other.node_name));
+        }
+        transfer.original.as_ref()?;
+        let Some(record) = self.original_of(transfer) else {
+            return Some(format!("the volume {name:?} was released, replaced or deleted"));
+        };
+        // The scheduler cannot hold back the allocations of such jobs.
+        self.active_users(record)
+            .into_iter()
+            .find_map(|ActiveUser { version, position }| {
+                let (job, id) = (&version.job, &version.job.id);
+                if matches!(
+                    job.kind_of(&job.task_groups[position]),
+                    JobType::System | JobType::Sysbatch
+                ) {
+                    return Some(format!("the job {id:?} has this volume on every node; stop it first"));
+                }
+                (record.image.is_some() && self.image_volumes_of(job, &job.task_groups[position]).is_empty()).then(
+                    || format!("the job {id:?} does not follow the volumes of its images yet; apply it again first"),
+                )
+            })
+    }
+
+    pub(crate) fn run_transfer_command(&mut self, command: TransferCommand) -> Result<(), WorkRefused> {
+        match command {
+            TransferCommand::Move { volume, to, author } => {
+                self.check_move(&volume, to)?;
+                self.begin_transfer(&volume, to, author, None)
+            }
+            TransferCommand::Import {
+                volume,
+                may_replace,
+                author,
+            } => {
+                self.check_import(&volume, may_replace)?;
+                self.begin_transfer(&volume, volume.node, author, None)
+            }
+            TransferCommand::Restore {
+                volume,
+                to,
+                owner,
+                may_replace,
+            } => {
+                if !may_replace && self.get::<VolumeRecord>(&volume).is_some() {
+                    return Err(WorkRefused::Conflict(format!("the volume {:?} exists", volume.name)));
+                }
+                // No user has this name, so nobody can upload an archive in place of the backup.
+                self.begin_transfer(&volume, to, String::new(), Some(owner))
+            }
+            TransferCommand::Fail { transfer, reason } => {
+                if let Ok(mut transfer) = self.active_transfer(transfer) {
+                    transfer.give_up_attempt();
+                    transfer.phase = TransferPhase::Failed;
+                    transfer.failure = bounded_text(&reason, limits::TRANSFER_FAILURE_BYTES_MAX);
+                    self.put(transfer);
+                    self.memory.mark_blocked();
+                }
+                Ok(())
+            }
+            TransferCommand::BeginCopy(transfer) => {
+                let mut transfer = self.copyable_transfer(transfer)?;
+                transfer.give_up_attempt();
+                transfer.target.engine_name = format!(
+                    "{}{COPY_MARK}{:016x}.{}.{}",
+                    engine_volume_prefix(transfer.target.node),
+                    self.draw().0 >> 64,
+                    engine_name_part(&transfer.volume.namespace),
+                    engine_name_part(&transfer.volume.name),
+                );
+                transfer.phase = TransferPhase::Copying;
+                self.put(transfer);
+                Ok(())
+            }
+            TransferCommand::Finish {
+                transfer,
+                engine_name,
+                filled,
+            } => self.finish_transfer(transfer, &engine_name, filled),
+            TransferCommand::Forget { transfer, copy } => {
+                if let Some(transfer) = self.edit::<VolumeTransfer>(&transfer) {
+                    transfer.obsolete.retain(|obsolete| *obsolete != copy);
+                }
+                Ok(())
+            }
+        }
+    }
+
+    fn check_move(&mut self, volume: &VolumeKey, to: WorkId) -> Result<(), WorkRefused> {
+        let record = self.get::<VolumeRecord>(volume).cloned();
+        let record = record.ok_or_else(|| WorkRefused::NotFound(format!("there is no volume {:?}", volume.name)))?;
+        let node = self.node_for(to)?;
+        let (name, node_name) = (&volume.name, &node.name);
+        let (users, beside) = (self.active_users(&record), self.data_beside(&record, &node));
+        let is_misfit = |user: &ActiveUser| !NodeRanking::new(self, user.version.clone(), user.position).keeps(to);
+        let reason = if record.is_mirrored() {
+            format!("the volume {name:?} is mirrored, and to move it you also need the permission to get it")
+        } else if to == volume.node {
+            format!("the volume {name:?} is already on {node_name}")
+        } else if record.missing {
+            format!("the engine of {} does not have the volume {name:?}", record.node_name)
+        } else if node.witness {
+            format!("the node {node_name} is the witness, which holds no volumes")
+        } else if !node.is_eligible() {
+            format!("the node {node_name} is draining or ineligible")
+        } else if let Some(reason) = node.engine_obstacle() {
+            reason
+        } else if let Some((claim, path)) = beside {
+            format!(
+                "{:?} of the job {:?} uses the volume, and also has data on {} that cannot move ({path}); put that data \
+                 into a volume first",
+                claim.key.group, claim.key.job.name, record.node_name
+            )
+        } else if let Some(ActiveUser { version, position }) = users.into_iter().find(is_misfit) {
+            format!(
+                "{:?} of the job {:?} uses the volume, and its constraints or drivers rule out {node_name}; change or stop \
+                 the job first",
+                version.job.task_groups[position].name, version.job.id
+            )
+        } else {
+            return Ok(());
+        };
+        Err(WorkRefused::Invalid(reason))
+    }
+
+    /// Returns a claim on a volume, with other data of it that would keep its instance away from the node `to`.
+    fn data_beside(&self, volume: &VolumeRecord, to: &WorkNode) -> Option<(Arc<DataClaim>, String)> {
+        self.claims_on(volume).into_iter().find_map(|claim| {
+            let stays = |entry: &&String| !entry.starts_with(NAMED_VOLUME) && shared_volume(to, entry).is_none();
+            let entry = claim.volumes.iter().find(stays)?.clone();
+            Some((claim, entry))
+        })
+    }
+
+    fn check_import(&self, volume: &VolumeKey, may_replace: bool) -> Result<(), WorkRefused> {
+        let VolumeKey { namespace, name, node } = volume;
+        // The scheduler does not know Kubernetes' namespaces.
+        let report = self.memory.volume_reports.get(node);
+        let is_of_kubernetes =
+            report.is_some_and(|report| report.engine == crate::FOLDER_ENGINE) && is_plain_volume_name(namespace);
+        match self.get::<VolumeRecord>(volume) {
+            Some(_) if may_replace => Ok(()),
+            Some(_) => Err(WorkRefused::Conflict(format!("the volume {name:?} exists"))),
+            None if !is_of_kubernetes && self.get::<JobNamespace>(namespace).is_none() => {
+                Err(WorkRefused::NotFound(format!("there is no namespace {namespace:?}")))
+            }
+            None if !is_plain_volume_name(name) => Err(WorkRefused::Invalid(format!(
+                "{name:?} is not a name for a volume; use letters, digits, '_', '.' and '-'"
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    fn begin_transfer(
+        &mut self,
+        volume: &VolumeKey,
+        to: WorkId,
+        author: String,
+        restored: Option<VolumeOwner>,
+    ) -> Result<(), WorkRefused> {
+        if !self.records_volumes() {
+            let reason = "the cluster keeps records of volumes only after `revoada upgrade finish`";
+            return Err(WorkRefused::Invalid(reason.to_owned()));
+        }
+        let record = self.get::<VolumeRecord>(volume).cloned();
+        let transfer = VolumeTransfer {
+            id: self.draw(),
+            volume: NamespacedName::new(&volume.namespace, &volume.name),
+            is_import: to == volume.node || restored.is_some(),
+            restored,
+            original: record.as_deref().map(copy_of),
+            target: EngineCopy {
+                node: to,
+                node_name: self.node_for(to)?.name,
+                engine_name: String::new(),
+            },
+            author,
+            ..VolumeTransfer::default()
+        };
+        if self.active_transfers(&transfer.volume).next().is_some() {
+            return Err(WorkRefused::Conflict(format!(
+                "the volume is being moved or imported; wait, or run: revoada volume cancel {}",
+                as_arguments(&volume.namespace, &volume.name)
+            )));
+        }
+        if let Some(reason) = self.transfer_problem(&transfer) {
+            return Err(WorkRefused::Invalid(reason));
+        }
+        self.make_room_for_transfer()?;
+        self.put(transfer);
+        for allocation in record.map(|record| self.allocations_using(&record)).unwrap_or_default() {
+            if allocation.desired == DesiredStatus::Run {
+                self.stop_allocation(&allocation, MIGRATED);
+                self.memory.mark(&allocation.job, EvaluationCause::ALLOCATION_STOP);
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes the oldest records that need no more steps.
+    fn make_room_for_transfer(&mut self) -> Result<(), WorkRefused> {
+        if self.all::<VolumeTransfer>().filter(|one| one.is_active()).count() >= limits::TRANSFERS_MAX {
+            let reason = format!(
+                "{} volumes are being moved or imported; wait for one",
+                limits::TRANSFERS_MAX
+            );
+            return Err(WorkRefused::Conflict(reason));
+        }
+        let ended = self.all::<VolumeTransfer>();
+        let ended = ended.filter(|one| !one.is_active() && one.obsolete.is_empty());
+        let mut ended: Vec<(u64, WorkId)> = ended.map(|one| (one.indexes.modify, one.id)).collect();
+        ended.sort_unstable();
+        for (_, id) in ended.iter().rev().skip(limits::TRANSFERS_KEPT) {
+            self.remove::<VolumeTransfer>(id);
+        }
+        Ok(())
+    }
+
+    fn active_transfer(&self, id: WorkId) -> Result<VolumeTransfer, WorkRefused> {
+        let transfer = self.get::<VolumeTransfer>(&id).filter(|transfer| transfer.is_active());
+        let ended = || WorkRefused::Conflict("the transfer has ended".to_owned());
+        transfer.map(|transfer| (**transfer).clone()).ok_or_else(ended)
+    }
+
+    fn copyable_transfer(&self, id: WorkId) -> Result<VolumeTransfer, WorkRefused> {
+        let transfer = self.active_transfer(id)?;
+        let is_used = || "the volume is still in use".to_owned();
+        let problem = self.transfer_problem(&transfer);
+        match problem.or_else(|| self.has_running_users(&transfer).then(is_used)) {
+            Some(reason) => Err(WorkRefused::Conflict(reason)),
+            None => Ok(transfer),
+        }
+    }
+
+    fn finish_transfer(&mut self, id: WorkId, engine_name: &str, mut filled: FilledVolume) -> Result<(), WorkRefused> {
+        let mut transfer = self.copyable_transfer(id)?;
+        if transfer.phase != TransferPhase::Copying || transfer.target.engine_name != engine_name {
+            return Err(WorkRefused::Conflict("another attempt has begun".to_owned()));
+        }
+        if transfer.is_import && transfer.restored.is_none() && transfer.original.is_some() && filled.files == 0 {
+            // `tar` writes a valid archive even if it has found none of its files.
+            let reason = "the archive is empty, so the volume keeps its data".to_owned();
+            return self.run_transfer_command(TransferCommand::Fail { transfer: id, reason });
+        }
+        if let Some(reason) = self.import_problem(&transfer.volume, filled.bytes) {
+            return self.run_transfer_command(TransferCommand::Fail { transfer: id, reason });
+        }
+        let mirror = self
+            .mirror_named(&transfer.volume.namespace, &transfer.volume.name)
+            .cloned();
+        let is_running = self.has_mirror_users(&transfer.volume);
+        let node = self.node_for(transfer.target.node)?;
+        filled.engine = bounded_text(&filled.engine, limits::REPORTED_TEXT_BYTES_MAX);
+        match &transfer.original {
+            Some(original) => self.relocate_volume(&transfer.key_on(original.node), &node, &filled.engine, engine_name),
+            None => {
+                let VolumeOwner { job, image } = transfer.restored.clone().unwrap_or_default();
+                self.put(VolumeRecord {
+                    job,
+                    image,
+                    key: transfer.key_on(node.id),
+                    node_name: node.name,
+                    engine: filled.engine.clone(),
+                    engine_name: engine_name.to_owned(),
+                    create_ns: self.now_ns(),
+                    ..VolumeRecord::default()
+                });
+            }
+        }
+        match mirror {
+            Some(mirror) => self.mirror_again(&mirror, transfer.target.node, is_running),
+            None => transfer.obsolete.extend(transfer.original.clone()),
+        }
+        (transfer.phase, transfer.filled) = (TransferPhase::Done, filled);
+        self.put(transfer);
+        self.memory.mark_blocked();
+        Ok(())
+    }
+}
+
+impl VolumeTransfer {
+    fn give_up_attempt(&mut self) {
+        if self.phase == TransferPhase::Copying {
+            self.obsolete.push(self.target.clone());
+        }
+    }
+}
