@@ -9,9 +9,13 @@ use super::TidyFinding;
 use crate::source::{self, SourceFile};
 
 /// The folders of the crates that may have circles.
-const EXEMPT: [&str; 3] = [
+const EXEMPT: [&str; 5] = [
     // A block is hashed and signed in its canonical encoding, which names the fields of the block.
     "crates/base/attest/src/",
+    // Its parts are the methods of one `EtcdFace`.
+    "crates/etcd/etcd-server/src/",
+    // Its parts share one `WorkState`.
+    "crates/jobs/scheduler/src/",
     // Its parts share one `SimCluster`.
     "crates/cluster/sim/src/",
     // The task `test` runs the task `docs`, which uses its helpers.

@@ -7,7 +7,6 @@
 mod access;
 mod addresses;
 mod backends;
-pub mod backup;
 mod bind;
 mod boot;
 pub mod config;
@@ -44,10 +43,11 @@ mod pinned_file;
 mod pod_volumes;
 mod process_metrics;
 #[cfg(feature = "content")]
-pub mod rollout;
+pub mod program_upgrade;
 mod roster;
 mod rpc;
 mod served;
+pub mod snapshot_folder;
 mod subsystems;
 mod versions;
 mod web_origin;

@@ -30,7 +30,7 @@ pub(crate) async fn start(
     #[cfg(feature = "content")]
     let content = list.add_if(crate::content::NodeContent::start(node, host).await?);
     #[cfg(feature = "content")]
-    list.add(crate::rollout::NodeRollout::new(node, host, content.as_deref()));
+    list.add(crate::program_upgrade::NodeRollout::new(node, host, content.as_deref()));
     #[cfg(all(feature = "content", feature = "jobs"))]
     if let Some(content) = &content {
         host.tags = Some(content.pushed_tags());

@@ -29,12 +29,12 @@ mod kubernetes_config;
 mod lazy_resource;
 pub mod limits;
 mod local;
+mod resource_cache;
 // For revoada's own crates. In `revoada-net` it would bring TLS and HTTP into this one.
 #[doc(hidden)]
 pub mod locked_file;
 mod log_options;
 mod memory;
-mod mirror;
 #[cfg(test)]
 mod pinned;
 #[cfg(test)]
@@ -68,8 +68,8 @@ pub use kubernetes_config::KubernetesConfig;
 pub use lazy_resource::LazyResource;
 pub use log_options::LogOptions;
 pub use memory::{MemoryBackend, MemoryKeyspace};
-pub use mirror::{ExistingResource, MirrorKeyspace, NumberedResource, ObservedResource};
 pub use quota::{InvalidQuota, Quota};
+pub use resource_cache::{ExistingResource, MirrorKeyspace, NumberedResource, ObservedResource};
 pub use resources::{ApplyAction, ApplyResult, KindFilter, StoredResource};
 pub use watch::{WatchEvent, WatchRequest, WatchStream};
 

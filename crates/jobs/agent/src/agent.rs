@@ -28,16 +28,17 @@ use crate::allocation::{AgentShared, AllocationRunner, StoredAllocation};
 use crate::checks::CheckResult;
 use crate::containers::ContainerDrivers;
 use crate::driver::RunningTask;
-use crate::hooks::mirrors::machine::MirrorCapacity;
-use crate::hooks::network::{self, NetworkHook};
-use crate::hooks::pod_mounts::PodMounts;
-use crate::hooks::volumes::{NodeVolumes, VolumeHook};
-use crate::hooks::{AllocationHook, HookList, mirrors};
+use crate::hooks::{AllocationHook, HookList};
+use crate::mirrors;
+use crate::mirrors::machine::MirrorCapacity;
+use crate::network::{self, NetworkHook};
 use crate::settings::{AgentRole, AgentSettings};
 use crate::supervisor::halt;
 use crate::supervisor::protocol::LeaseDeadlines;
 use crate::task::AllocationContext;
 use crate::usage::{self, NodeUsage};
+use crate::volumes::pod_mounts::PodMounts;
+use crate::volumes::{NodeVolumes, VolumeHook};
 use crate::{cleanup, driver_detection, fingerprint, folders, machine_checks, network_view, signals, standby};
 
 /// The first and the longest pause before the agent tries again to kill the tasks of a stray.

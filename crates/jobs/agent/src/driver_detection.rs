@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 use crate::allocation::AgentShared;
 use crate::containers::EngineFingerprint;
 use crate::fingerprint::add_driver;
-use crate::hooks::network::tun_detection;
+use crate::network::tun_detection;
 use crate::settings::AgentSettings;
 use crate::{folders, machine_checks};
 

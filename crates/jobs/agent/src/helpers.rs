@@ -9,9 +9,9 @@ use std::process::{Command, ExitCode};
 use revoada_core::error::ErrorChain;
 use revoada_supervise::reservation::{Demotion, Tenant};
 
-use crate::hooks::{mirrors, network, volumes};
 use crate::supervisor::{self, guard, halt};
 use crate::{backup, cgroups, confinement, containers, folders};
+use crate::{mirrors, network, volumes};
 
 /// Runs the hidden command `revoada task`: a supervisor or another process of the agent. Call it before any thread is
 /// started, and before any file is opened: it closes all descriptors but the standard three.

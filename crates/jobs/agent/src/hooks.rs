@@ -4,12 +4,6 @@
 //! ones. The model is the hooks of Nomad's allocation runner. The agent stores nothing about them: after a restart it
 //! prepares each allocation again, and in the end it releases every hook, whichever of them were prepared.
 
-pub(crate) mod mirrors;
-pub(crate) mod network;
-pub(crate) mod plain_folders;
-pub(crate) mod pod_mounts;
-pub(crate) mod volumes;
-
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;

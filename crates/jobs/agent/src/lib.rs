@@ -30,6 +30,8 @@ mod hooks;
 mod ingress_network;
 mod machine_checks;
 mod machine_routes;
+mod mirrors;
+mod network;
 mod network_view;
 mod node_ports;
 mod one_off;
@@ -60,6 +62,7 @@ mod templates;
 mod tunnel;
 mod usage;
 mod volume_program;
+mod volumes;
 
 pub use agent::{NodeAgent, TaskLease};
 pub use backup::messages::{
@@ -67,13 +70,13 @@ pub use backup::messages::{
 };
 pub use duplex::body_of;
 pub use helpers::{abort_mirrors, delete_volumes, helper_main, kill_tasks, stop_writers};
-pub use hooks::mirrors::copy::MIRROR_ENGINE_PORTS;
-pub use hooks::mirrors::folders::mirror_copies_folder;
-pub use hooks::network::gateway::{INGRESS_LENDER_SOCKET, INGRESS_RELAY_SOCKET};
-pub use hooks::plain_folders::local_volumes_folder;
-pub use hooks::pod_mounts::PodVolumeUse;
 pub use hooks::{AllocationHook, HookError, HookedAllocation};
+pub use mirrors::copy::MIRROR_ENGINE_PORTS;
+pub use mirrors::folders::mirror_copies_folder;
+pub use network::gateway::{INGRESS_LENDER_SOCKET, INGRESS_RELAY_SOCKET};
 pub use preflight::refusals_of_nodes;
 pub use publishing::PublishError;
 pub use settings::{AgentRole, AgentSettings, LoopbackRegistry, MirrorKey, NodeAddress, PeerDialer};
 pub use tunnel::tunnel;
+pub use volumes::plain_folders::local_volumes_folder;
+pub use volumes::pod_mounts::PodVolumeUse;

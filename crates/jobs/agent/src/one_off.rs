@@ -20,11 +20,11 @@ use crate::clock::unix_time_ns;
 use crate::containers::interruption::{EndedContainer, TaskInterruption};
 use crate::driver::{CommandLine, ContainerControl, GroupNetwork, TaskProgress};
 use crate::hooks::HookList;
-use crate::hooks::network::NetworkHook;
-use crate::hooks::volumes::ExistingVolumes;
+use crate::network::NetworkHook;
 use crate::start_queue::WAITING_FOR_TURN;
 use crate::task::{AllocationContext, TaskContext};
 use crate::templates::{self, RenderedTemplates};
+use crate::volumes::ExistingVolumes;
 use crate::{artifacts, environment, fingerprint, folders};
 
 /// The most one-off commands on a node at a time. The scheduler reserves nothing for them.

@@ -16,7 +16,7 @@ use revoada_system::task;
 use tokio::time::timeout;
 
 use crate::allocation::{AgentShared, AllocationRunner};
-use crate::hooks::mirrors::machine::announce_shutdown;
+use crate::mirrors::machine::announce_shutdown;
 use crate::supervisor::halt;
 
 /// The time after which tasks are killed, whatever their grace period is.

@@ -35,7 +35,7 @@ pub(crate) async fn list(call: &mut NomadCall) -> NomadAnswer {
         .await?;
     let (call, state) = (&*call, call.newest().await?);
     let nodes: Vec<&WorkNode> = match call.query.get("node") {
-        Some(name) => vec![crate::transfers::node_named(&state, name)?],
+        Some(name) => vec![crate::nodes::node_named(&state, name)?],
         None => state
             .all::<WorkNode>()
             .map(|node| &**node)

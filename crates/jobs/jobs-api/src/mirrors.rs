@@ -16,9 +16,9 @@ use serde_json::json;
 use crate::call::{AuditedChange, NomadAnswer, NomadCall, read_body};
 use crate::limits::{BODY_BYTES_INLINE_MAX, IMAGE_VOLUMES_WAIT_MAX};
 use crate::mirror_questions::ask;
+use crate::nodes::node_named;
 use crate::permission::{NomadPermission, VOLUMES};
 use crate::refusal::NomadRefusal;
-use crate::transfers::node_named;
 use crate::volumes::{audited, state_with_volumes};
 
 async fn execute(call: &NomadCall, command: MirrorCommand) -> NomadAnswer {

@@ -22,6 +22,13 @@ use crate::render;
 const ALL_POOL: &str = "all";
 const DEFAULT_POOL: &str = "default";
 
+/// Returns the node with this name or id.
+pub(crate) fn node_named<'a>(state: &'a WorkState, name: &str) -> Result<&'a Arc<WorkNode>, NomadRefusal> {
+    let mut nodes = state.all::<WorkNode>().filter(|node| !node.purged);
+    let found = nodes.find(|node| node.name == name || node.id.short() == name || name.parse() == Ok(node.id));
+    found.ok_or_else(|| NomadRefusal::not_found(format_args!("there is no node {name:?}")))
+}
+
 /// A change of a node.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum WorkNodeAction {

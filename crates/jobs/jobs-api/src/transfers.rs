@@ -11,11 +11,12 @@ use revoada_core::access::AccessVerb;
 use revoada_core::error::{ErrorChain, ErrorKind};
 use revoada_scheduler::{
     EngineCopy, NamespacedName, TransferCommand, TransferProgress, VolumeKey, VolumeTransfer, WorkCommand, WorkId,
-    WorkNode, WorkRefused, WorkState,
+    WorkRefused,
 };
 
 use crate::call::{AuditedChange, NomadAnswer, NomadCall, parse_id};
 use crate::limits::AGENT_WAIT_MAX;
+use crate::nodes::node_named;
 use crate::permission::{NomadPermission, VOLUME_CONTENT, VOLUMES};
 use crate::refusal::{JSON, NomadRefusal, response_of};
 use crate::streams::{permission_lost, until_lost};
@@ -26,13 +27,6 @@ use crate::volumes::{audited, state_with_volumes};
 fn permission_for(is_import: bool, volume: &NamespacedName) -> NomadPermission {
     let resource = if is_import { VOLUME_CONTENT } else { VOLUMES };
     NomadPermission::on_volume(AccessVerb::Update, resource, volume)
-}
-
-/// Returns the node with this name or id.
-pub(crate) fn node_named<'a>(state: &'a WorkState, name: &str) -> Result<&'a Arc<WorkNode>, NomadRefusal> {
-    let mut nodes = state.all::<WorkNode>().filter(|node| !node.purged);
-    let found = nodes.find(|node| node.name == name || node.id.short() == name || name.parse() == Ok(node.id));
-    found.ok_or_else(|| NomadRefusal::not_found(format_args!("there is no node {name:?}")))
 }
 
 fn progress(call: &NomadCall, transfer: Option<&Arc<VolumeTransfer>>) -> NomadAnswer {

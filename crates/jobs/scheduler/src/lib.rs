@@ -9,35 +9,36 @@
 
 #![warn(clippy::unwrap_used)]
 
-mod clock;
-mod dispatch;
-mod jobs;
-mod memory;
-mod nodes;
-mod placement;
-mod settle;
-mod updates;
-mod volumes;
-
 mod agent;
+mod clock;
 mod command;
+mod dispatch;
 mod id;
 mod ingress;
+mod jobs;
 pub mod limits;
 mod machine_check;
+mod memory;
 mod mirrors;
 mod monitoring;
 mod network;
+mod nodes;
+mod placement;
 mod pods;
 mod recorded_image;
 mod records;
 pub mod rollout_rules;
+mod settle;
 mod spec;
 mod state;
+mod updates;
+mod volumes;
+
 #[cfg(test)]
 mod tests;
 
 pub use agent::*;
+pub use clock::is_far_ahead;
 pub use command::*;
 pub use id::*;
 pub use ingress::*;
@@ -45,15 +46,18 @@ pub use machine_check::*;
 pub use mirrors::options::*;
 pub use mirrors::records::*;
 pub use mirrors::summary::*;
+pub use mirrors::{ImageInspection, mirror_count_refusal, mirror_refusals, uncovered_image_volumes};
 pub use monitoring::*;
 pub use network::*;
+pub use placement::relocation::{CANNOT_MOVE, RebalanceStep};
 pub use pods::*;
 pub use recorded_image::*;
 pub use records::*;
-pub use settle::*;
 pub use spec::*;
 pub use state::*;
+pub use updates::changes::needs_new_allocations;
 pub use volumes::backup_records::*;
 pub use volumes::bound::*;
 pub use volumes::records::*;
 pub use volumes::transfer_records::*;
+pub use volumes::transfers::is_plain_volume_name;

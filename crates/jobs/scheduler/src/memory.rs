@@ -138,7 +138,7 @@ pub(crate) struct SchedulerMemory {
     pub(crate) collected_index: u64,
     /// The last report of each node about its engine. The nodes send them again to each new leader.
     pub(crate) volume_reports: OrdMap<WorkId, Arc<crate::VolumeReport>>,
-    pub(crate) mirrors: super::mirrors::MirrorMemory,
+    pub(crate) mirrors: crate::mirrors::MirrorMemory,
     timers: OrdSet<(u64, NamespacedName)>,
     timer_of_job: OrdMap<NamespacedName, u64>,
 }

@@ -15,7 +15,7 @@ use super::{
     JobVariable, JobVersion, NamespacedName, NetworkSettings, PodService, RecordIndexes, VolumeKey, VolumeRecord,
     VolumeTransfer, WorkId, WorkNode,
 };
-use crate::settle::SchedulerMemory;
+use crate::memory::SchedulerMemory;
 
 /// A table of the state. Its letter begins the keys of its records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

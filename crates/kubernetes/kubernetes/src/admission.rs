@@ -28,7 +28,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::api::{KubernetesClient, KubernetesClientError};
 use super::fencing::{self, ASKS, must_not_run_twice};
-use super::{KubernetesHost, flags, in_full, keeper, listeners};
+use super::{KubernetesHost, flags, in_full, listeners};
+use crate::key_store;
 
 /// The address is the same on all machines, because the API has one URL for all of them.
 const ADDRESS: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 6442);
@@ -160,7 +161,7 @@ impl BindingReviewer {
             return Ok(client.clone());
         }
         let host = &self.host;
-        let keys = keeper::keys(host).map_err(|error| in_full(&error))?;
+        let keys = key_store::keys(host).map_err(|error| in_full(&error))?;
         let created =
             KubernetesClient::new(&keys, host.servers.clone(), host.now()).map_err(|error| in_full(&error))?;
         Ok(client.insert((Instant::now(), Arc::new(created))).1.clone())

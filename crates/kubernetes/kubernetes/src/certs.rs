@@ -18,9 +18,9 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 
 use super::KubernetesHost;
-use super::keeper::{self, BeginError, KeepError};
 use super::keys::{CertificateAuthority, KeysError, KubernetesKeySet, KubernetesKeys};
 use super::refusal::refused;
+use crate::key_store::{self, BeginError, KeepError};
 
 pub(super) fn routes() -> Router<Arc<KubernetesHost>> {
     Router::new().route(CERTS_PATH, get(status).post(change))
@@ -39,7 +39,7 @@ async fn change(State(host): State<Arc<KubernetesHost>>, Query(wanted): Query<Ce
         );
         return refused(ErrorKind::Invalid, &message);
     }
-    match keeper::begin_change(&host.consensus, &host.key, half, host.now()).await {
+    match key_store::begin_change(&host.consensus, &host.key, half, host.now()).await {
         Ok(()) => status_response(&host),
         Err(error @ BeginError::Keys(KeysError::Changing)) => refused(ErrorKind::Conflict, &error.to_string()),
         Err(BeginError::Keep(KeepError::Replace(ReplaceValueError::Propose(ProposeError::OutcomeUnknown(why))))) => {
@@ -50,7 +50,7 @@ async fn change(State(host): State<Arc<KubernetesHost>>, Query(wanted): Query<Ce
 }
 
 fn status_response(host: &KubernetesHost) -> Response {
-    match keeper::keys(host).and_then(|keys| certs_status(host, &keys)) {
+    match key_store::keys(host).and_then(|keys| certs_status(host, &keys)) {
         Ok(status) => Json(status).into_response(),
         Err(error) => refused(ErrorKind::Unavailable, &error.to_string()),
     }

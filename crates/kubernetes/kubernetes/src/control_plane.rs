@@ -22,7 +22,8 @@ use super::files::{self, KubernetesKeyFiles, KubernetesKeyFilesError};
 use super::keys::{KeysError, KubernetesKeys};
 use super::programs::KubernetesBinaries;
 use super::users::webhook::UserWebhook;
-use super::{KubernetesHost, RunningComponents, flags, in_full, issuers, keeper};
+use super::{KubernetesHost, RunningComponents, flags, in_full, issuers};
+use crate::key_store;
 
 /// Names of the conditions about these files: a problem with them, and a change by somebody else.
 const KEYS: &str = "keys";
@@ -127,7 +128,7 @@ impl KubernetesHost {
     }
 
     fn write(&self, component_files: &mut ControlPlaneFiles) -> Result<Arc<ClientConfig>, ComponentStartError> {
-        let keys = keeper::keys(self)?;
+        let keys = key_store::keys(self)?;
         component_files.may_lie = true;
         let mut settings = self.webhook.as_ref().map(UserWebhook::files).unwrap_or_default();
         settings.extend(scheduler_config(self.options()));
@@ -199,10 +200,10 @@ impl KubernetesHost {
         let Some((files, tls)) = &mut component_files.files else {
             return Ok(false);
         };
-        let written_at = keeper::written_at(&self.consensus);
+        let written_at = key_store::written_at(&self.consensus);
         if component_files.keys_at != written_at {
             // The keys are no longer sealed to this node when it is about to leave the control plane.
-            if let Ok(keys) = keeper::keys(self) {
+            if let Ok(keys) = key_store::keys(self) {
                 files.change(keys, self.now())?;
                 self.trust_tokens(Some(files.keys()));
                 *tls = self.trusting()?;

@@ -22,7 +22,8 @@ use serde_json::{Value, json};
 use super::api::{KubernetesClient, KubernetesClientError, is_ready};
 use super::health::FENCE;
 use super::keys::NODES;
-use super::{KubernetesHost, in_full, keeper};
+use super::{KubernetesHost, in_full};
+use crate::key_store;
 
 /// The annotation of a Pod that must not run twice, or of a StorageClass whose Pods must not.
 pub(super) const ASKS: &str = "revoada.dev/fence";
@@ -109,7 +110,7 @@ struct FencedPods(Arc<KubernetesHost>);
 impl FencedPods {
     /// Returns a client with an administrator's rights, on a node that can open the keys of Kubernetes.
     fn client(&self) -> Result<KubernetesClient, String> {
-        let keys = keeper::keys(&self.0).map_err(|error| in_full(&error))?;
+        let keys = key_store::keys(&self.0).map_err(|error| in_full(&error))?;
         let client = KubernetesClient::new(&keys, self.0.servers.clone(), self.0.now());
         client.map_err(|error| in_full(&error))
     }

@@ -32,7 +32,8 @@ use tower::ServiceExt as _;
 use super::keys::KeysError;
 use super::refusal::refused;
 use super::routes;
-use super::{KubernetesHost, keeper, listeners, logs, release_routes, users};
+use super::{KubernetesHost, listeners, logs, release_routes, users};
+use crate::key_store;
 
 /// Number of the request that forwards a call.
 const PASSED_ON: u8 = SubsystemRequest::KubernetesCall.verb();
@@ -128,7 +129,7 @@ async fn by_whoever_has_keys(State(host): State<Arc<KubernetesHost>>, request: R
 impl KubernetesHost {
     /// Returns the leader, if this node cannot open the keys and another one leads.
     fn holder_of_keys(&self) -> Option<NodeId> {
-        let lacks_keys = matches!(keeper::keys(self), Err(KeysError::NotForMe | KeysError::NotMade));
+        let lacks_keys = matches!(key_store::keys(self), Err(KeysError::NotForMe | KeysError::NotMade));
         self.consensus
             .leader()
             .filter(|leader| lacks_keys && *leader != self.me)

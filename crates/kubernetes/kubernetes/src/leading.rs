@@ -8,12 +8,13 @@ use revoada_core::limits;
 use tokio::time::{Instant, sleep};
 
 use super::api::{KubernetesClient, KubernetesClientError};
-use super::{KubernetesHost, in_full, keeper};
+use super::{KubernetesHost, in_full};
+use crate::key_store;
 
 impl KubernetesClient {
     /// Creates an administrator's client, on a node that can decrypt the keys.
     pub fn of_host(host: &KubernetesHost) -> Result<Self, KubernetesClientError> {
-        Self::new(&keeper::keys(host)?, host.servers.clone(), host.now())
+        Self::new(&key_store::keys(host)?, host.servers.clone(), host.now())
     }
 }
 
@@ -27,10 +28,10 @@ where
 {
     loop {
         if host.consensus.view().leads && host.has_api() {
-            let (keys_at, since) = (keeper::written_at(&host.consensus), Instant::now());
+            let (keys_at, since) = (key_store::written_at(&host.consensus), Instant::now());
             let is_current = || {
                 host.consensus.view().leads
-                    && keeper::written_at(&host.consensus) == keys_at
+                    && key_store::written_at(&host.consensus) == keys_at
                     && since.elapsed() < limits::KUBERNETES_LEADER_VALID / 2
             };
             let outdated = async {

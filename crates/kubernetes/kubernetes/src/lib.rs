@@ -39,7 +39,7 @@ mod flags;
 mod forwarding;
 mod health;
 mod issuers;
-mod keeper;
+mod key_store;
 mod keys;
 mod kubeconfig;
 mod kubelet;
@@ -107,7 +107,7 @@ pub use conditions::warning_of as component_warning;
 pub use config::KubernetesPlace;
 pub use controllers::{ControllerClient, KubernetesControllers};
 #[cfg(feature = "testing")]
-pub use keeper::{begin_rotation, is_locked_out, put_keys_of};
+pub use key_store::{begin_rotation, is_locked_out, put_keys_of};
 pub use kubeconfig::{KUBECONFIG_EXTENSION, KubeconfigMade};
 pub use leaving::{MachineCleanupError, clean_up_machine};
 pub use listeners::EtcdSocket;
@@ -121,7 +121,7 @@ pub use subsystem::KubernetesSubsystem;
 use conditions::ComponentConditions;
 use control_plane::{ControlPlaneFiles, find};
 use flags::KubernetesAddresses;
-use keeper::{BootstrapCredentialsCache, KubernetesNodeState};
+use key_store::{BootstrapCredentialsCache, KubernetesNodeState};
 use kubelet::OwnKubelet;
 use leases::ComponentLeases;
 use listeners::EndpointHandover;
@@ -342,7 +342,7 @@ impl Kubernetes {
             }
             beside.spawn(listeners::serve_api(running.clone(), servers, for_users, ended));
             beside.spawn(learn(running.consensus.clone(), knowledge_sender));
-            beside.spawn(keeper::keep(running.clone()));
+            beside.spawn(key_store::keep(running.clone()));
             beside.spawn(issuers::remember(running.clone()));
             beside.spawn(network_policies::keep(running.clone()));
             beside.spawn(user_requests::keep(running.clone()));
@@ -350,7 +350,7 @@ impl Kubernetes {
                 beside.spawn(release::keep(running.clone(), managed));
             }
             if running.place.has_own_machine() {
-                beside.spawn(keeper::poll_leader(running.clone(), received_sender));
+                beside.spawn(key_store::poll_leader(running.clone(), received_sender));
                 beside.spawn(nodes::keep(running.clone()));
                 beside.spawn(kubelet::check_for_pods(running.clone()));
                 beside.spawn(own_node::keep(running.clone()));
@@ -544,7 +544,7 @@ impl KubernetesHost {
     fn learn_version(&self) {
         let Some(programs) = &self.programs else { return };
         let known = [
-            keeper::version_reached(&self.consensus),
+            key_store::version_reached(&self.consensus),
             self.received.borrow().version.clone(),
         ];
         let newest = known

@@ -20,7 +20,8 @@ use tokio::time::{Instant, sleep};
 use super::api::{KubernetesClient, KubernetesClientError, is_ready};
 use super::dns::{self, COREDNS};
 use super::keys::CertificateAuthority;
-use super::{KubernetesHost, admission, in_full, keeper, requests};
+use super::{KubernetesHost, admission, in_full, requests};
+use crate::key_store;
 
 /// Label and taint of a control-plane node. Pods run there only if there is no other place.
 const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
@@ -78,14 +79,14 @@ pub(super) async fn keep(host: Arc<KubernetesHost>) {
 }
 
 async fn keep_once(host: &KubernetesHost, kept: &mut Option<NodeObjectUpdater>) -> Result<(), KubernetesClientError> {
-    let keys_at = keeper::written_at(&host.consensus);
+    let keys_at = key_store::written_at(&host.consensus);
     let is_good = |updater: &NodeObjectUpdater| {
         updater.since.elapsed() < limits::KUBERNETES_LEADER_VALID / 2 && updater.keys_at == keys_at
     };
     let mut updater = match kept.take().filter(is_good) {
         Some(updater) => updater,
         None => {
-            let keys = keeper::keys(host)?;
+            let keys = key_store::keys(host)?;
             NodeObjectUpdater {
                 api: KubernetesClient::new(&keys, host.servers.clone(), host.now())?,
                 authorities: keys.authorities(),

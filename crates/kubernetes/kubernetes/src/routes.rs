@@ -17,7 +17,8 @@ use super::api::KubernetesClientError;
 use super::keys::{CertificateSubject, KeysError};
 use super::kubeconfig::{self, KubeconfigCredentials, KubeconfigMade};
 use super::refusal::{refuse_validity, refused};
-use super::{KubernetesHost, certs, keeper, nodes};
+use super::{KubernetesHost, certs, nodes};
+use crate::key_store;
 
 pub(super) fn routes(host: Arc<KubernetesHost>) -> Router {
     Router::new()
@@ -55,7 +56,7 @@ impl KubernetesHost {
             return Ok(None);
         }
         // A node that cannot open the keys may not know the roles either.
-        keeper::keys(self)?;
+        key_store::keys(self)?;
         Ok(self.consensus.read(|state| {
             let roles = state.roles();
             let record = roles.by_name(node).or_else(|| roles.get(&node.parse().ok()?));
@@ -103,7 +104,7 @@ async fn kubeconfig(State(host): State<Arc<KubernetesHost>>, Query(wanted): Quer
 }
 
 fn made(host: &KubernetesHost, wanted: &KubeconfigWanted, valid: Duration) -> Result<String, KeysError> {
-    let keys = keeper::keys(host)?;
+    let keys = key_store::keys(host)?;
     let subject = CertificateSubject {
         user: wanted.user.clone(),
         group: Some(wanted.group.clone()),

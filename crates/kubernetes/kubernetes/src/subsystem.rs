@@ -17,8 +17,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::controllers::KubernetesControllers;
 use super::health::KubernetesApiHealth;
-use super::keeper::{self, BootstrapCredentialsCache};
 use super::{Kubernetes, forwarding};
+use crate::key_store::{self, BootstrapCredentialsCache};
 
 /// Kubernetes, as a member of the cluster sees it.
 pub struct KubernetesSubsystem {
@@ -63,7 +63,7 @@ impl Subsystem for KubernetesSubsystem {
     fn answer(&self, request: SubsystemRequest, body: &Bytes) -> Option<BoxFuture<'static, Bytes>> {
         match request {
             SubsystemRequest::KubernetesState => {
-                Some(ready(keeper::encode_update(&self.consensus, &self.admissions, body)).boxed())
+                Some(ready(key_store::encode_update(&self.consensus, &self.admissions, body)).boxed())
             }
             SubsystemRequest::KubernetesCall => {
                 let routes = self.running.as_ref().map(|running| running.routes_for_nodes.clone());
@@ -74,7 +74,7 @@ impl Subsystem for KubernetesSubsystem {
     }
 
     fn health(&self, now_ms: u64) -> Option<HealthCheck> {
-        let detail = keeper::expiry_warning(&self.consensus, now_ms)?;
+        let detail = key_store::expiry_warning(&self.consensus, now_ms)?;
         Some(HealthCheck {
             name: "certificates".to_owned(),
             ok: false,
@@ -119,12 +119,12 @@ impl Subsystem for KubernetesSubsystem {
     }
 
     fn lost(&self) -> Option<&'static str> {
-        let is_locked_out = keeper::is_locked_out(&self.consensus, &self.key);
+        let is_locked_out = key_store::is_locked_out(&self.consensus, &self.key);
         is_locked_out.then_some("it could not decrypt the keys of Kubernetes, so new ones are generated")
     }
 
     async fn forget_lost(&self) -> Result<(), ProposeError> {
-        keeper::forget_keys(&self.consensus).await
+        key_store::forget_keys(&self.consensus).await
     }
 
     fn api(&self) -> Option<&'static dyn ComponentApi> {

@@ -13,11 +13,11 @@
 //! `http.crt` from that time would stop working.
 
 mod authority;
+mod ca_rotation;
 mod certificates;
 mod floating_listener;
 mod gateway;
 mod issuer;
-mod keeper;
 mod listener;
 mod names;
 mod routes;

@@ -20,7 +20,7 @@ use revoada_store::admin::https::{
 use revoada_store::admin::{ClusterAdmin, NodeStatus};
 use tokio::time::{Instant, sleep};
 
-use super::keeper::HttpsKeeper;
+use super::ca_rotation::HttpsKeeper;
 use crate::listen::error_response;
 
 #[derive(Clone)]

@@ -12,7 +12,7 @@ use revoada_store::ClusterAdmin;
 use tokio_util::sync::CancellationToken;
 
 use super::NodeCertificates;
-use super::keeper::HttpsKeeper;
+use super::ca_rotation::HttpsKeeper;
 
 pub(crate) struct HttpsSubsystem {
     keeper: Arc<HttpsKeeper>,

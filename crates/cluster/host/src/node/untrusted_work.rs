@@ -63,7 +63,11 @@ impl UntrustedWork<'_> {
         #[cfg(feature = "content")]
         {
             tasks.spawn(crate::content::forward_registry(options, cluster, &rpc, stop.clone()));
-            tasks.spawn(crate::rollout::follow_untrusted(options, self.cluster_file, &rpc));
+            tasks.spawn(crate::program_upgrade::follow_untrusted(
+                options,
+                self.cluster_file,
+                &rpc,
+            ));
         }
         Ok(())
     }

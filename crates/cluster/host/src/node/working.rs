@@ -21,7 +21,7 @@ use super::opened::OpenedNode;
 use super::{NodeStartReason, start_log, trial};
 use crate::boot::BootError;
 use crate::options::NodeOptions;
-use crate::{access, addresses, backup, login_secret, process_metrics};
+use crate::{access, addresses, login_secret, process_metrics, snapshot_folder};
 
 /// The parts of a node that its subsystems and its APIs build on.
 pub(super) struct WorkingNode {
@@ -62,7 +62,7 @@ impl WorkingNode {
             audit,
         } = backend::open(options, cluster_file, keyspace.clone(), memory).await?;
 
-        let backups = backup::of(config, cluster_file, node.start.started_ms);
+        let backups = snapshot_folder::of(config, cluster_file, node.start.started_ms);
         let (faces, bounds, components) = (options.faces.clone(), node.etcd_bounds, SupervisedComponents::default());
         let room = move |keys: &KeyspaceView| faces.room(&bounds, keys);
         let mut member = node.member.work(MemberDependencies {
@@ -89,7 +89,8 @@ impl WorkingNode {
         if let Some(backups) = backups {
             let is_replicated = cluster_file.declaration().backend().kind() == BackendKind::Openraft;
             let replica = is_replicated.then(|| keyspace.clone() as Arc<dyn Keyspace>);
-            let keep = backup::keep_while_replicated(backups, store.clone(), replica, options.clock_ms.clone());
+            let keep =
+                snapshot_folder::keep_while_replicated(backups, store.clone(), replica, options.clock_ms.clone());
             tasks.push(Box::pin(keep));
         }
         let of_member = member.metrics.clone();

@@ -13,10 +13,10 @@ use crate::checks::PauseGate;
 use crate::containers::ContainerDrivers;
 use crate::driver::TaskDriver;
 use crate::hooks::HookList;
-use crate::hooks::network::gateway::NodeGateway;
-use crate::hooks::volumes::NodeVolumes;
+use crate::network::gateway::NodeGateway;
 use crate::processes::ProcessDriver;
 use crate::settings::AgentSettings;
+use crate::volumes::NodeVolumes;
 
 /// The parts of an agent that its runners share.
 pub(crate) struct AgentShared {

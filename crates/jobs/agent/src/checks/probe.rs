@@ -17,7 +17,7 @@ use revoada_scheduler::{AllocatedPort, PortProtocol, ServiceCheck};
 
 use super::{CheckStatus, grpc, run_script};
 use crate::driver::{ForwardedPort, RunningTask};
-use crate::hooks::network;
+use crate::network;
 use crate::outbound::{self, OutboundResponse};
 use crate::task::AllocationContext;
 

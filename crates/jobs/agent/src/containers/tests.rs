@@ -22,11 +22,11 @@ use tokio::sync::watch;
 use super::images::ImageName;
 use super::*;
 use crate::hooks::HookList;
-use crate::hooks::network::names::GroupDirectory;
-use crate::hooks::network::peer_rules::PeerVerdict;
-use crate::hooks::network::{self, NetworkHook, holder};
-use crate::hooks::volumes::{self, NodeVolumes, VolumeHook};
+use crate::network::names::GroupDirectory;
+use crate::network::peer_rules::PeerVerdict;
+use crate::network::{self, NetworkHook, holder};
 use crate::settings::PeerDialer;
+use crate::volumes::{self, NodeVolumes, VolumeHook};
 
 /// Plays podman. Each call is a line of `calls`; the image exists once `present` does; a pull lasts while `held` exists.
 const ENGINE_SCRIPT: &str = r#"#!/bin/sh
@@ -100,7 +100,7 @@ impl TestMachine {
         let env = env.unwrap_or_else(|| own.map(|(name, value)| (name.to_owned(), value.to_owned())).into());
         let (assignment, receiver) = watch::channel(Arc::default());
         let drivers = ContainerDrivers::with_environment(Arc::new(settings), env);
-        let pods = crate::hooks::pod_mounts::PodMounts::open(&drivers.settings.folder).unwrap();
+        let pods = crate::volumes::pod_mounts::PodMounts::open(&drivers.settings.folder).unwrap();
         let volumes = NodeVolumes::new(&drivers.settings, &drivers, pods, receiver.clone());
         Self {
             hooks: HookList(vec![

@@ -7,7 +7,7 @@ use revoada_core::error::ErrorChain;
 use revoada_mirror_engine::{CopyEngine, EngineError};
 use revoada_scheduler::{MachineCheck, MachineCheckState};
 
-use crate::hooks::network::rules_trial;
+use crate::network::rules_trial;
 use crate::settings::{AgentRole, AgentSettings};
 
 /// A check that holds for a boot and a program once it has passed.

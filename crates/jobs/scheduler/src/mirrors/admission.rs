@@ -143,7 +143,7 @@ pub fn mirror_count_refusal(job: &JobSpec) -> Option<String> {
 
 impl WorkState {
     /// Refuses a job that could not fail over, and gives the volumes that exist its options.
-    pub(in crate::settle) fn admit_mirrors(&mut self, job: &JobSpec) -> Result<(), WorkRefused> {
+    pub(crate) fn admit_mirrors(&mut self, job: &JobSpec) -> Result<(), WorkRefused> {
         if let Some(refusal) = mirror_count_refusal(job) {
             return Err(WorkRefused::Invalid(refusal));
         }

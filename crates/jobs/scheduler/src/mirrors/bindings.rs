@@ -12,7 +12,7 @@ use crate::{
 };
 
 impl WorkState {
-    pub(in crate::settle) fn run_binding_command(&mut self, command: BindingCommand) -> Result<(), WorkRefused> {
+    pub(crate) fn run_binding_command(&mut self, command: BindingCommand) -> Result<(), WorkRefused> {
         match command {
             BindingCommand::Create {
                 volume,

@@ -13,7 +13,7 @@ use crate::{
 const ACCEPTANCE_TIME: Duration = Duration::from_secs(1_800);
 
 impl WorkState {
-    pub(in crate::settle) fn run_mirror_command(&mut self, command: MirrorCommand) -> Result<(), WorkRefused> {
+    pub(crate) fn run_mirror_command(&mut self, command: MirrorCommand) -> Result<(), WorkRefused> {
         match command {
             MirrorCommand::Report { node, report } => self.report_mirrors(node, report),
             MirrorCommand::BeginTerm { cluster_epoch } => self.begin_mirror_term(cluster_epoch),

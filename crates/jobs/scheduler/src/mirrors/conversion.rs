@@ -150,13 +150,13 @@ impl WorkState {
     }
 
     /// Returns true if a mirrored volume still needs the files of an ordinary one.
-    pub(in crate::settle) fn is_being_converted(&self, key: &VolumeKey) -> bool {
+    pub(crate) fn is_being_converted(&self, key: &VolumeKey) -> bool {
         let mut conversions = self.live_mirrors().filter_map(|mirror| mirror.conversion.as_ref());
         conversions.any(|one| !one.is_filled && one.original == *key)
     }
 
     /// Returns the reason why imported files cannot replace those of a volume.
-    pub(in crate::settle) fn import_problem(&self, volume: &NamespacedName, bytes: u64) -> Option<String> {
+    pub(crate) fn import_problem(&self, volume: &NamespacedName, bytes: u64) -> Option<String> {
         let mirror = self.mirror_named(&volume.namespace, &volume.name)?;
         let size_bytes = mirror.record.wanted_size_bytes;
         (bytes > size_bytes / 100 * USABLE_PERCENT).then(|| {
@@ -174,7 +174,7 @@ impl WorkState {
     ///
     /// Unless a job `is_running` with it, the volume stays ordinary until its next placement. A restore of the cluster fills
     /// all volumes first, and then expects each one where it has put it.
-    pub(in crate::settle) fn mirror_again(&mut self, old: &MirroredVolume, node: WorkId, is_running: bool) {
+    pub(crate) fn mirror_again(&mut self, old: &MirroredVolume, node: WorkId, is_running: bool) {
         let mut replaced = old.clone();
         Self::begin_deletion(&mut replaced);
         self.put(replaced);

@@ -101,7 +101,7 @@ impl WorkState {
     }
 
     /// Returns true if a job that is not stopped mounts a mirrored volume.
-    pub(in crate::settle) fn has_mirror_users(&self, volume: &NamespacedName) -> bool {
+    pub(crate) fn has_mirror_users(&self, volume: &NamespacedName) -> bool {
         !self.mirror_users(volume).is_empty()
     }
 
@@ -285,7 +285,7 @@ impl WorkState {
     }
 
     /// Has the copies of a volume deleted, if it is mirrored.
-    pub(in crate::settle) fn delete_mirror_of(&mut self, volume: &VolumeRecord) {
+    pub(crate) fn delete_mirror_of(&mut self, volume: &VolumeRecord) {
         if let Some(mut mirror) = self.mirror_of(volume).map(|mirror| (**mirror).clone()) {
             Self::begin_deletion(&mut mirror);
             self.put(mirror);

@@ -35,12 +35,12 @@ impl WorkState {
         memory.out_of_service = nodes;
     }
 
-    pub(in crate::settle) fn note_wishes(&mut self, node: WorkId, wishes: Vec<VolumeWish>) {
+    pub(crate) fn note_wishes(&mut self, node: WorkId, wishes: Vec<VolumeWish>) {
         self.memory.mirrors.wishes.insert(node, wishes.into());
     }
 
     /// Returns the node whose Pods may have a volume mounted.
-    pub(in crate::settle) fn holder_of(&self, volume: &NamespacedName) -> Option<WorkId> {
+    pub(crate) fn holder_of(&self, volume: &NamespacedName) -> Option<WorkId> {
         Some(self.get::<BoundVolume>(volume)?.holder?.node)
     }
 

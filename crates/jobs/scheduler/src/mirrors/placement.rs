@@ -16,7 +16,7 @@ use crate::{
 
 /// The part of a [`DataPin`] that mirrored volumes decide.
 #[derive(Clone)]
-pub(in crate::settle) struct MirrorPin {
+pub(crate) struct MirrorPin {
     /// The nodes on which all of them can be mounted.
     pub nodes: BTreeSet<WorkId>,
     /// The reason why the instance waits if none of those takes it, with the remedy.
@@ -34,7 +34,7 @@ struct AllowedNodes {
 impl WorkState {
     /// Adds the conditions of an instance's mirrored volumes to the pin that its other data gives it. `leaving` is the node
     /// that it is about to leave, as the other users of its volumes do.
-    pub(in crate::settle) fn pin_with_mirrors(
+    pub(crate) fn pin_with_mirrors(
         &self,
         pin: Option<DataPin>,
         (job, group, index): (&JobSpec, &TaskGroup, u32),
@@ -161,7 +161,7 @@ impl WorkState {
     }
 
     /// Makes a new allocation a user of its mirrored volumes, and creates those that do not exist on its node.
-    pub(in crate::settle) fn attach_mirrors(&mut self, allocation: &Allocation, job: &JobSpec, group: &TaskGroup) {
+    pub(crate) fn attach_mirrors(&mut self, allocation: &Allocation, job: &JobSpec, group: &TaskGroup) {
         for (name, options) in self.mirrors_of(job, group, allocation.index) {
             let present = self
                 .mirror_named(&job.namespace, &name)

@@ -23,7 +23,7 @@ impl MirroredVolume {
 
 impl WorkState {
     /// Stops trusting the records of all volumes.
-    pub(in crate::settle) fn distrust_mirrors(&mut self) {
+    pub(crate) fn distrust_mirrors(&mut self) {
         for mirror in Vec::from_iter(self.live_mirrors().cloned()) {
             self.distrust((*mirror).clone());
         }

@@ -15,7 +15,7 @@ use crate::{
 
 impl WorkState {
     /// Returns the orders for the copies of a node.
-    pub(in crate::settle) fn copy_orders(&self, node: WorkId) -> Vec<Arc<CopyOrder>> {
+    pub(crate) fn copy_orders(&self, node: WorkId) -> Vec<Arc<CopyOrder>> {
         let copies = self.all::<MirroredVolume>().flat_map(|mirror| {
             let own = mirror.copies.iter().filter(move |(_, copy)| copy.node == node);
             own.map(move |(id, copy)| Arc::new(self.copy_order(mirror, *id, copy)))
@@ -90,7 +90,7 @@ impl WorkState {
     }
 
     /// Returns the nodes whose orders may differ from those in an older snapshot.
-    pub(in crate::settle) fn reordered_since(&self, older: &Self) -> BTreeSet<WorkId> {
+    pub(crate) fn reordered_since(&self, older: &Self) -> BTreeSet<WorkId> {
         let changes = self.changes_since::<MirroredVolume>(older).into_iter();
         let mut mirrors: Vec<_> = changes
             .flat_map(|one| one.before.into_iter().chain(one.after))
@@ -208,7 +208,7 @@ impl WorkState {
     }
 
     /// Describes the copies of a volume, without the progress of their resyncs.
-    pub(in crate::settle) fn mirror_summary(&self, mirror: &MirroredVolume) -> MirrorSummary {
+    pub(crate) fn mirror_summary(&self, mirror: &MirroredVolume) -> MirrorSummary {
         let listed = mirror.copies.iter().filter(|(_, copy)| copy.duty != CopyDuty::Delete);
         let copies = listed.map(|(id, copy)| CopySummary {
             id: *id,

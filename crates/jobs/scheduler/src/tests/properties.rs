@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use proptest::prelude::*;
 
-use super::super::memory::ResourceAmount;
 use super::*;
+use crate::memory::ResourceAmount;
 
 const NODES: u64 = 4;
 

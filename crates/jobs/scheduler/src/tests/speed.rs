@@ -15,10 +15,9 @@ fn a_full_commit_leaves_the_rest_for_the_next() {
         .execute(run("web", 60, &json!({})), bench.now_ns)
         .unwrap()
         .evaluations[0];
-    let written_max = bench.state.written() + 25;
     bench
         .state
-        .settle_up_to(bench.now_ns, written_max)
+        .settle_some(bench.now_ns, 25)
         .filter(|due_ns| *due_ns == bench.now_ns)
         .unwrap();
     assert!((20..=25).contains(&bench.live().len()));

@@ -13,7 +13,7 @@ use revoada_system::durable_file::{self, FileReaders};
 
 use super::{KUBE_PROXY, PKI, SHOWN};
 use crate::dns::COREDNS;
-use crate::keeper::BootstrapCredentials;
+use crate::key_store::BootstrapCredentials;
 use crate::keys::{is_certified, is_foreign};
 use crate::kubeconfig::{self, KubeconfigCredentials};
 

@@ -29,7 +29,7 @@ use crate::flags::{KubernetesAddresses, USERS_DOMAIN};
 use crate::keys::KeysError;
 use crate::kubeconfig::{self, KubeconfigCredentials, KubeconfigMade};
 use crate::refusal::{refuse_validity, refused};
-use crate::{KubernetesHost, certs, keeper};
+use crate::{KubernetesHost, certs, key_store};
 
 const SIGN_PATH: &str = "/v1/kubernetes/signed-token";
 
@@ -166,7 +166,7 @@ async fn sign(State(host): State<Arc<KubernetesHost>>, Query(wanted): Query<Kube
         return refused(ErrorKind::Unsupported, &message);
     }
     let valid = Duration::from_secs(wanted.valid_s).min(limits::KUBERNETES_USER_VALID_MAX);
-    let signed = keeper::keys(&host).and_then(|keys| {
+    let signed = key_store::keys(&host).and_then(|keys| {
         let signers = host.long_lived_signers(&keys);
         let until_ms = (host.clock_ms)() + milliseconds(valid);
         Ok::<_, KeysError>(SignedKubeconfigToken {

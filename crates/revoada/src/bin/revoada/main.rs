@@ -88,7 +88,7 @@ fn main() -> ExitCode {
     }
     let json = arguments.global.output == Some(output::OutputFormat::Json);
     let outcome = match &arguments.command {
-        CliCommand::Guard(guard) => commands::guard::run(guard),
+        CliCommand::Guard(guard) => commands::machine::guard::run(guard),
         _ => run(arguments, &matches),
     };
     let code = match outcome {

@@ -80,28 +80,28 @@ pub struct GlobalFlags {
 #[derive(Debug, Subcommand)]
 pub enum CliCommand {
     /// Starts or resumes a cluster on this machine
-    Up(commands::up::UpArguments),
+    Up(commands::trial::up::UpArguments),
     /// Stops all nodes of the cluster in DIR
-    Down(commands::down::DownArguments),
+    Down(commands::trial::down::DownArguments),
     /// Creates a single-node cluster that other machines can join
-    Init(commands::init::InitArguments),
+    Init(commands::machine::init::InitArguments),
     /// Adds this machine to a running cluster
-    Join(commands::join::JoinArguments),
+    Join(commands::machine::join::JoinArguments),
     /// Creates, lists and revokes join tokens
-    JoinToken(commands::join_token::JoinTokenArguments),
+    JoinToken(commands::access::join_token::JoinTokenArguments),
     /// Lets the machine with this key join
-    Admit(commands::join_token::AdmitArguments),
+    Admit(commands::access::join_token::AdmitArguments),
     /// Lets an untrusted node hold the cluster's data, vote and lead
-    Trust(commands::trust::TrustArguments),
+    Trust(commands::access::trust::TrustArguments),
     /// Renews the token for the API over HTTPS
     #[command(hide = true)]
-    ApiToken(commands::api_token::ApiTokenArguments),
+    ApiToken(commands::access::api_token::ApiTokenArguments),
     /// Removes this machine from its cluster, and deletes its node
-    Leave(commands::leave::LeaveArguments),
+    Leave(commands::machine::leave::LeaveArguments),
     /// Permanently removes a node, whether it is up or down
-    Remove(commands::role_request::RemovedNode),
+    Remove(commands::cluster::role_request::RemovedNode),
     /// Runs one node in the foreground
-    Node(commands::node::NodeArguments),
+    Node(commands::machine::node::NodeArguments),
     /// Runs a member of an etcd cluster, with etcd's own flags
     #[command(after_help = "\
 Example:
@@ -109,54 +109,54 @@ Example:
     Etcd(commands::etcd::EtcdArguments),
     /// Guards the Pods of this machine; its node starts it
     #[command(hide = true)]
-    Guard(commands::guard::GuardArguments),
+    Guard(commands::machine::guard::GuardArguments),
     /// Kills a node that `up` started (SIGKILL)
-    #[command(after_help = commands::process::help("revoada kill node-1        a worker takes over"))]
-    Kill(commands::process::LocalNodeArguments),
+    #[command(after_help = commands::trial::process::help("revoada kill node-1        a worker takes over"))]
+    Kill(commands::trial::process::LocalNodeArguments),
     /// Pauses a node (SIGSTOP)
-    #[command(after_help = commands::process::help("revoada pause node-1       as if its machine hung"))]
-    Pause(commands::process::LocalNodeArguments),
+    #[command(after_help = commands::trial::process::help("revoada pause node-1       as if its machine hung"))]
+    Pause(commands::trial::process::LocalNodeArguments),
     /// Resumes a paused node (SIGCONT)
-    #[command(after_help = commands::process::help("revoada resume node-1"))]
-    Resume(commands::process::LocalNodeArguments),
+    #[command(after_help = commands::trial::process::help("revoada resume node-1"))]
+    Resume(commands::trial::process::LocalNodeArguments),
     /// Starts a stopped node that `up` created
-    #[command(after_help = commands::process::help("revoada start node-1"))]
-    Start(commands::process::LocalNodeArguments),
+    #[command(after_help = commands::trial::process::help("revoada start node-1"))]
+    Start(commands::trial::process::LocalNodeArguments),
 
     /// Runs a Compose application, and waits until it is healthy
-    Deploy(commands::deploy::DeployArguments),
+    Deploy(commands::apps::deploy::DeployArguments),
     /// Pushes container images to the cluster, and lists them
-    Image(commands::image::ImageArguments),
+    Image(commands::apps::image::ImageArguments),
     /// Creates or updates resources and jobs
-    Apply(commands::apply::ApplyArguments),
+    Apply(commands::resources::apply::ApplyArguments),
     /// Reads one resource
-    Get(commands::get::GetArguments),
+    Get(commands::resources::get::GetArguments),
     /// Lists the resources of a kind
-    List(commands::list::ListArguments),
+    List(commands::resources::list::ListArguments),
     /// Deletes resources
-    Delete(commands::delete::DeleteArguments),
+    Delete(commands::resources::delete::DeleteArguments),
     /// Prints changes to the resources of a kind as they happen
-    Watch(commands::watch::WatchArguments),
+    Watch(commands::resources::watch::WatchArguments),
     /// Prints the log of a job, Pod, node or Kubernetes component
-    Logs(commands::pods::LogsArguments),
+    Logs(commands::apps::logs_exec::LogsArguments),
     /// Runs a command in a task of a job, or a container of a Pod
-    Exec(commands::pods::ExecArguments),
+    Exec(commands::apps::logs_exec::ExecArguments),
     /// Runs a one-off command in a new container of a service
-    Run(commands::job::one_off::RunArguments),
+    Run(commands::apps::job::one_off::RunArguments),
     /// Forwards local ports to a service, even to unpublished ports
-    PortForward(commands::job::port_forward::PortForwardArguments),
+    PortForward(commands::apps::job::port_forward::PortForwardArguments),
     /// Stores, lists and deletes secrets for Compose files
-    Secret(commands::job::secret::SecretArguments),
+    Secret(commands::apps::job::secret::SecretArguments),
     /// Returns a job to its previous version; the same as `job rollback`
     #[command(hide = true)]
-    Rollback(commands::job::rollback::RollbackArguments),
+    Rollback(commands::apps::job::rollback::RollbackArguments),
     /// Lists, shows, stops and scales the jobs that the nodes run
-    Job(commands::job::JobArguments),
+    Job(commands::apps::job::JobArguments),
     /// Lists and manages the volumes of jobs
-    Volume(commands::volume::VolumeArguments),
+    Volume(commands::apps::volume::VolumeArguments),
 
     /// Lists the services with their state, node, CPU and memory
-    Ps(commands::ps::PsArguments),
+    Ps(commands::apps::ps::PsArguments),
     /// Shows the applications, the nodes and their problems
     #[command(after_help = "\
 Examples:
@@ -176,11 +176,11 @@ Examples:
 A problem of an application is a warning, and does not change the exit code.")]
     Health,
     /// Shows what each machine can do, and how to repair the rest
-    Doctor(commands::doctor::DoctorArguments),
+    Doctor(commands::machine::doctor::DoctorArguments),
     /// Shows role changes, or the recent versions of a resource
-    History(commands::history::HistoryArguments),
+    History(commands::resources::history::HistoryArguments),
     /// Shows failures of nodes, crashes, failing checks and deployments
-    Events(commands::events::EventsArguments),
+    Events(commands::cluster::events::EventsArguments),
     /// Shows the nodes, their addresses, processes and versions
     #[command(after_help = "\
 Examples:
@@ -194,81 +194,81 @@ Examples:
   revoada roles -o json")]
     Roles,
     /// Shows the status, and keeps it up to date
-    Top(commands::top::TopArguments),
+    Top(commands::cluster::top::TopArguments),
     /// Prints a one-time login link for the web UI
-    Ui(commands::ui::UiArguments),
+    Ui(commands::cluster::ui::UiArguments),
     /// Creates a kubeconfig for this cluster's Kubernetes API
-    Kubeconfig(commands::kubeconfig::KubeconfigArguments),
+    Kubeconfig(commands::cluster::kubeconfig::KubeconfigArguments),
     /// Shows and rotates the CAs of the HTTPS API and of Kubernetes
-    Certs(commands::certs::CertsArguments),
+    Certs(commands::access::certs::CertsArguments),
 
     /// Logs in to a cluster, and saves it as a context
-    Login(commands::login::LoginArguments),
+    Login(commands::access::login::LoginArguments),
     /// Lists, selects and deletes the saved logins
-    Context(commands::context::ContextArguments),
+    Context(commands::access::context::ContextArguments),
     /// Adds, lists and removes users
-    User(commands::user::UserArguments),
+    User(commands::access::user::UserArguments),
     /// Creates, lists and revokes tokens for programs
-    Token(commands::token::TokenArguments),
+    Token(commands::access::token::TokenArguments),
     /// Checks whether a user may do something, and shows the rule
-    Can(commands::can::CanArguments),
+    Can(commands::access::can::CanArguments),
     /// Shows who did what, on all nodes
-    Audit(commands::audit::AuditArguments),
+    Audit(commands::access::audit::AuditArguments),
     /// Reverts a resource to its previous version
-    Undo(commands::undo::UndoArguments),
+    Undo(commands::resources::undo::UndoArguments),
 
     /// Makes a node a voter
-    #[command(after_help = commands::role_request::help("revoada promote node-4 --wait"))]
-    Promote(commands::role_request::OfNode),
+    #[command(after_help = commands::cluster::role_request::help("revoada promote node-4 --wait"))]
+    Promote(commands::cluster::role_request::OfNode),
     /// Makes a voter a worker
-    #[command(after_help = commands::role_request::help("revoada demote node-1 --wait"))]
-    Demote(commands::role_request::OfNode),
+    #[command(after_help = commands::cluster::role_request::help("revoada demote node-1 --wait"))]
+    Demote(commands::cluster::role_request::OfNode),
     /// Moves the work off a node, before its machine is rebooted
-    Drain(commands::drain::DrainArguments),
+    Drain(commands::cluster::drain::DrainArguments),
     /// Quarantines a node: it gets no new Pods, and does not vote
-    #[command(after_help = commands::role_request::help("revoada quarantine node-1 --wait"))]
-    Quarantine(commands::role_request::OfNode),
+    #[command(after_help = commands::cluster::role_request::help("revoada quarantine node-1 --wait"))]
+    Quarantine(commands::cluster::role_request::OfNode),
     /// Ends a node's drain or quarantine (alias: uncordon)
-    #[command(alias = "uncordon", after_help = commands::role_request::help("revoada restore node-1"))]
-    Restore(commands::role_request::OfNode),
+    #[command(alias = "uncordon", after_help = commands::cluster::role_request::help("revoada restore node-1"))]
+    Restore(commands::cluster::role_request::OfNode),
     /// Tests the network between containers
-    Network(commands::network::NetworkArguments),
+    Network(commands::apps::network::NetworkArguments),
 
     /// Validates a declaration, without a cluster
-    Check(commands::check::CheckArguments),
+    Check(commands::cluster::check::CheckArguments),
     /// Simulates years of failures of a declared cluster
-    Simulate(commands::simulate::SimulateArguments),
+    Simulate(commands::cluster::simulate::SimulateArguments),
     /// Shares files between the nodes, and lists files and images
-    Content(commands::content::ContentArguments),
+    Content(commands::resources::content::ContentArguments),
     /// Saves, inspects and restores snapshots
-    Snapshot(commands::snapshot::SnapshotArguments),
+    Snapshot(commands::cluster::snapshot::SnapshotArguments),
     /// Serves applications on every node, by name and with HTTPS
-    Ingress(commands::ingress::IngressArguments),
+    Ingress(commands::apps::ingress::IngressArguments),
     /// Backs up and restores the cluster with volumes and images
-    Backup(commands::backup::BackupArguments),
+    Backup(commands::cluster::backup::BackupArguments),
     /// Copies resources between backends, or imports keys from etcd
-    Migrate(commands::migrate::MigrateArguments),
+    Migrate(commands::resources::migrate::MigrateArguments),
     /// Shows, exports and verifies the signed history
-    Chain(commands::chain::ChainArguments),
+    Chain(commands::cluster::chain::ChainArguments),
     /// Upgrades the nodes to another version
-    Upgrade(commands::upgrade::UpgradeArguments),
+    Upgrade(commands::cluster::upgrade::UpgradeArguments),
     /// Upgrades Kubernetes, and shows its files
-    Kubernetes(commands::kubernetes::KubernetesArguments),
+    Kubernetes(commands::cluster::kubernetes::KubernetesArguments),
     /// Recovers a cluster that has permanently lost its quorum
-    Recover(commands::recover::RecoverArguments),
+    Recover(commands::cluster::recover::RecoverArguments),
 
     /// Kills nodes under load, and measures outages and lost writes
-    Drill(commands::drill::DrillArguments),
+    Drill(commands::trial::drill::DrillArguments),
     /// Measures the throughput and latency of the cluster
-    Bench(commands::bench::BenchArguments),
+    Bench(commands::cluster::bench::BenchArguments),
 
     /// Creates a node's key or shows its id, for your own servers
-    Key(commands::key::KeyArguments),
+    Key(commands::cluster::key::KeyArguments),
     /// Creates or shows a cluster file, for your own servers
     #[command(alias = "genesis")]
-    ClusterFile(commands::cluster_file::ClusterFileArguments),
+    ClusterFile(commands::cluster::cluster_file::ClusterFileArguments),
     /// Installs this program for all users, or removes it
-    Install(commands::install::InstallArguments),
+    Install(commands::machine::install::InstallArguments),
     /// Prints the completion script for a shell
     Completions(commands::completions::CompletionsArguments),
     /// Writes the manual pages
@@ -281,7 +281,7 @@ impl CliCommand {
     pub const fn reports_afterwards(&self) -> bool {
         match self {
             Self::Init(init) => !init.print,
-            Self::Content(content) => !matches!(content.what, commands::content::ContentCommand::Get { .. }),
+            Self::Content(content) => !matches!(content.what, commands::resources::content::ContentCommand::Get { .. }),
             Self::Up(_)
             | Self::Down(_)
             | Self::Install(_)
@@ -424,7 +424,7 @@ mod tests {
             let CliCommand::ClusterFile(file) = parsed(&line).command else {
                 panic!("{line}")
             };
-            let commands::cluster_file::ClusterFileCommand::Create(create) = file.what else {
+            let commands::cluster::cluster_file::ClusterFileCommand::Create(create) = file.what else {
                 panic!("{line}")
             };
             assert_eq!((create.members.len(), create.token), (1, Some("c".into())), "{line}");

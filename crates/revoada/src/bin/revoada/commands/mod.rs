@@ -1,4 +1,4 @@
-//! One file per command.
+//! The commands, in folders by subject.
 
 pub mod access;
 pub mod apps;
@@ -15,64 +15,16 @@ pub mod trial;
 use futures::future::{LocalBoxFuture, ready};
 use revoada_store::admin::RoleRequest;
 
-use self::access::api_token;
-use self::access::audit;
-use self::access::can;
-use self::access::certs;
-use self::access::context;
-use self::access::join_token;
-use self::access::login;
-use self::access::token;
-use self::access::trust;
-use self::access::user;
-use self::apps::deploy;
-use self::apps::image;
-use self::apps::ingress;
-use self::apps::job;
-use self::apps::logs_exec;
-use self::apps::network;
-use self::apps::ps;
-use self::apps::volume;
+use self::access::{api_token, audit, can, certs, context, join_token, login, token, trust, user};
+use self::apps::{deploy, image, ingress, job, logs_exec, network, ps, volume};
 use self::arguments::CliCommand;
-use self::cluster::backup;
-use self::cluster::bench;
-use self::cluster::chain;
-use self::cluster::check;
-use self::cluster::cluster_file;
-use self::cluster::drain;
-use self::cluster::events;
-use self::cluster::health;
-use self::cluster::key;
-use self::cluster::kubeconfig;
-use self::cluster::kubernetes;
-use self::cluster::members;
-use self::cluster::recover;
-use self::cluster::role_request;
-use self::cluster::simulate;
-use self::cluster::snapshot;
-use self::cluster::status;
-use self::cluster::top;
-use self::cluster::ui;
-use self::cluster::upgrade;
-use self::machine::doctor;
-use self::machine::init;
-use self::machine::install;
-use self::machine::join;
-use self::machine::leave;
-use self::machine::node;
-use self::resources::apply;
-use self::resources::content;
-use self::resources::delete;
-use self::resources::get;
-use self::resources::history;
-use self::resources::list;
-use self::resources::migrate;
-use self::resources::undo;
-use self::resources::watch;
-use self::trial::down;
-use self::trial::drill;
-use self::trial::process;
-use self::trial::up;
+use self::cluster::{
+    backup, bench, chain, check, cluster_file, drain, events, health, key, kubeconfig, kubernetes, members, recover,
+    role_request, simulate, snapshot, status, top, ui, upgrade,
+};
+use self::machine::{doctor, init, install, join, leave, node};
+use self::resources::{apply, content, delete, get, history, list, migrate, undo, watch};
+use self::trial::{down, drill, process, up};
 use crate::connect::CommandContext;
 use crate::failure::CommandOutcome;
 

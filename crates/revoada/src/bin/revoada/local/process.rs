@@ -12,7 +12,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use revoada::node::rollout::ProgramFolder;
+use revoada::node::program_upgrade::ProgramFolder;
 use revoada_core::error::ErrorKind;
 use revoada_system::process_stat::ProcessStat;
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};

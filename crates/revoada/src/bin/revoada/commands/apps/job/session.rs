@@ -194,7 +194,7 @@ async fn send_input(
 ) {
     let size = || json!({"tty_size": TerminalSize::current()});
     let end = || json!({"stdin": {"close": true}});
-    let mut stdin = streams.stdin.then(pods::stdin);
+    let mut stdin = streams.stdin.then(logs_exec::stdin);
     let mut message = match streams {
         CommandStreams { tty: true, .. } => size(),
         CommandStreams { stdin: true, .. } => json!({}),

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use revoada::client::Failure;
-use revoada::node::backup::{Backup, BackupBackoff, BackupError, BackupFolder, make_folder, next_due_ms};
+use revoada::node::snapshot_folder::{Backup, BackupBackoff, BackupError, BackupFolder, make_folder, next_due_ms};
 use revoada::system;
 use revoada_core::error::ErrorKind;
 use revoada_core::limits;

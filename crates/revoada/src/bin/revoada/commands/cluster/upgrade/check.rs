@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use revoada::client::Client;
 use revoada::node::config::NodeConfig;
-use revoada::node::rollout::version_order;
+use revoada::node::program_upgrade::version_order;
 use revoada_core::FeatureLevel;
 use revoada_core::error::ErrorChain;
 use revoada_store::HealthCheck;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use revoada::node::rollout::{RolloutNodeState, RolloutNodeStatus, RolloutPhase, RolloutStatus};
+use revoada::node::program_upgrade::{RolloutNodeState, RolloutNodeStatus, RolloutPhase, RolloutStatus};
 use revoada_core::text::counted;
 
 use crate::output::printable;
@@ -214,7 +214,7 @@ impl RolloutReporter {
 
 #[cfg(test)]
 mod tests {
-    use revoada::node::rollout::RolloutFailure;
+    use revoada::node::program_upgrade::RolloutFailure;
 
     use super::*;
 

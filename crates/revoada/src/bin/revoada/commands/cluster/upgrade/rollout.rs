@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use clap::Args;
 use revoada::client::Client;
-use revoada::node::rollout::{
+use revoada::node::program_upgrade::{
     ReleaseSignatureError, RolloutNodeState, RolloutPhase, RolloutRequest, RolloutStatus, SIGNATURE_BYTES_MAX,
     TRIAL_MAX, TRIAL_MIN, silence_max, verify_release,
 };

@@ -1,6 +1,6 @@
 //! `upgrade status`: which version each node runs, and which one is next.
 
-use revoada::node::rollout::{RolloutPhase, RolloutStatus, version_order as order};
+use revoada::node::program_upgrade::{RolloutPhase, RolloutStatus, version_order as order};
 use revoada_core::FeatureLevel;
 use revoada_core::Role;
 use revoada_core::roles::MemberLiveness;

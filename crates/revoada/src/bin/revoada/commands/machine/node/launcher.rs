@@ -11,7 +11,7 @@ use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use revoada::node::rollout::{ChoiceStage, ProgramFolder, ProgramLauncher, address_of, provide_launcher};
+use revoada::node::program_upgrade::{ChoiceStage, ProgramFolder, ProgramLauncher, address_of, provide_launcher};
 use revoada_content::ContentAddress;
 use revoada_core::FeatureLevel;
 use revoada_core::error::ErrorKind;

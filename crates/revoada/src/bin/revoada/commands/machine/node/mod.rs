@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use clap::Args;
 use revoada::node::config::{ConfigError, NodeConfig};
-use revoada::node::rollout::ProgramDescription;
+use revoada::node::program_upgrade::ProgramDescription;
 use revoada::node::{self, NodeOptions, NodeOutcome};
 use revoada::{Bridges, NativeFaces, system};
 use revoada_core::FeatureLevel;

@@ -7,7 +7,7 @@ use std::fs;
 use std::io;
 use std::time::Duration;
 
-use revoada::node::rollout::{ChoiceStage, ProgramChoice, ProgramFolder, silence_max, trial_time_max};
+use revoada::node::program_upgrade::{ChoiceStage, ProgramChoice, ProgramFolder, silence_max, trial_time_max};
 use revoada_core::error::ErrorKind;
 use revoada_store::locked_file::{LockRefusal, LockedFile};
 use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, kill_process};

@@ -1,7 +1,7 @@
 use super::RestartRank::{Leader, Standby, Untrusted, Voter, Worker};
 use super::*;
-use crate::rollout::model::RolloutReport;
-use crate::rollout::pinned::record;
+use crate::program_upgrade::model::RolloutReport;
+use crate::program_upgrade::pinned::record;
 
 /// A cluster whose nodes obey at once. They are called by their positions.
 struct ObedientCluster {

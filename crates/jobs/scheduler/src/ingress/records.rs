@@ -3,10 +3,6 @@
 //! Routes are not stored. They are derived from the newest version of each job and from the stored Ingresses, so a
 //! [`RouteRecord`] holds only what cannot be derived: who asked first, and what a user with host access has asked for.
 
-pub(crate) mod replicas;
-pub(crate) mod routes;
-mod sources;
-
 use std::sync::Arc;
 
 use revoada_core::go_syntax::SECOND_NS;
@@ -14,7 +10,6 @@ use revoada_routes::{OwnerKind, RouteClaims, RouteOwner};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-pub use self::sources::routes_of_job;
 use crate::{NamespacedName, RecordIndexes, StringMap, WorkId};
 
 /// The longest time for which a stop waits for the ingress. The leader's ingress ends the wait earlier.

@@ -9,6 +9,8 @@
 
 mod existing;
 mod for_pods;
+pub(crate) mod plain_folders;
+pub(crate) mod pod_mounts;
 mod sizes;
 mod store;
 
@@ -28,10 +30,10 @@ use revoada_system::durable_file::{self, FileReaders};
 
 pub(crate) use self::existing::ExistingVolumes;
 pub(crate) use self::store::NodeVolumes;
-use super::{AllocationHook, HookError, HookedAllocation};
 use crate::containers::engine::{CHANGE_TIME, EngineCallError, EngineClient};
 use crate::containers::{blocking, identity, run_apart, unwritable};
 use crate::driver::{MirroredPlace, TaskProgress, TaskSetupError, VolumeProvider, WantedVolume};
+use crate::hooks::{AllocationHook, HookError, HookedAllocation};
 use crate::settings::AgentSettings;
 use crate::task::TaskContext;
 

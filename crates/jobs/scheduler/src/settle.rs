@@ -7,14 +7,7 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-pub use crate::clock::is_far_ahead;
 use crate::jobs::evaluations::EvaluationCause;
-pub(crate) use crate::memory::SchedulerMemory;
-pub use crate::mirrors::{ImageInspection, mirror_count_refusal, mirror_refusals, uncovered_image_volumes};
-pub use crate::placement::relocation::{CANNOT_MOVE, RebalanceStep};
-pub use crate::updates::changes::needs_new_allocations;
-pub use crate::volumes::transfers::is_plain_volume_name;
-
 use crate::{
     DEFAULT_NAMESPACE, JobDocument, JobNamespace, JobPlan, JobRegistration, NamespacedName, WorkCommand, WorkOutcome,
     WorkRefused, WorkState, limits,
@@ -59,11 +52,7 @@ impl WorkState {
 
     /// Does the same, and leaves the rest once it has changed `records_max` records.
     pub fn settle_some(&mut self, now_ns: u64, records_max: u64) -> Option<u64> {
-        self.settle_up_to(now_ns, self.written() + records_max)
-    }
-
-    fn settle_up_to(&mut self, now_ns: u64, written_max: u64) -> Option<u64> {
-        self.memory.written_max = written_max;
+        self.memory.written_max = self.written() + records_max;
         self.at_next_index(now_ns, |state| {
             state.memory.mark_due();
             // Volumes come after the jobs, so that a new writer is chosen where its service was placed.
@@ -104,7 +93,7 @@ impl WorkState {
         Ok(trial.at_next_index(now_ns, |trial| trial.reconcile(&key, EvaluationCause::QUEUED)))
     }
 
-    fn at_next_index<T>(&mut self, now_ns: u64, change: impl FnOnce(&mut Self) -> T) -> T {
+    pub(crate) fn at_next_index<T>(&mut self, now_ns: u64, change: impl FnOnce(&mut Self) -> T) -> T {
         let written = self.written();
         self.set_clock(now_ns);
         self.advance();
@@ -140,16 +129,16 @@ impl WorkState {
         }
     }
 
-    const fn now_ns(&self) -> u64 {
+    pub(crate) const fn now_ns(&self) -> u64 {
         self.memory.now_ns
     }
 
     /// Returns false once this run of the scheduler has changed as many records as fit into one commit.
-    const fn may_write(&self) -> bool {
+    pub(crate) const fn may_write(&self) -> bool {
         self.written() < self.memory.written_max
     }
 }
 
-const fn nanoseconds(duration: Duration) -> u64 {
+pub(crate) const fn nanoseconds(duration: Duration) -> u64 {
     duration.as_nanos() as u64
 }

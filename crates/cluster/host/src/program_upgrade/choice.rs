@@ -188,7 +188,7 @@ impl ProgramFolder {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rollout::pinned::choice;
+    use crate::program_upgrade::pinned::choice;
 
     #[test]
     fn only_the_chosen_program_and_the_former_one_are_kept() {

@@ -62,7 +62,6 @@ use self::holder::{DEVICE_SOCKET_FILE, HolderAnswer, HolderRequest};
 use self::names::GroupDirectory;
 use self::peer_rules::PeerRule;
 use self::view_follower::ViewFollower;
-use super::{AllocationHook, HookError, HookedAllocation};
 use crate::containers::arguments::{self, EngineFlags};
 use crate::containers::engine::{CHANGE_TIME, EngineClient, QUESTION_TIME};
 use crate::containers::interruption::lost_network_file;
@@ -70,6 +69,7 @@ use crate::containers::options::ContainerOptions;
 use crate::containers::own_program::{self, EMPTY_IMAGE};
 use crate::containers::{self, ContainerDrivers, blocking, identity, images, invalid, podman, recoverable, unwritable};
 use crate::driver::{CommandLine, GroupNetwork, NetworkFile, TaskSetupError};
+use crate::hooks::{AllocationHook, HookError, HookedAllocation};
 use crate::settings::AgentSettings;
 use crate::task::{AllocationContext, TaskContext};
 

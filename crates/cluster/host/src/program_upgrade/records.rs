@@ -83,13 +83,13 @@ mod tests {
     use revoada_store::MemoryKeyspace;
 
     use super::*;
-    use crate::rollout::model::RolloutPhase;
+    use crate::program_upgrade::model::RolloutPhase;
 
     #[tokio::test]
     async fn of_a_rollback_and_a_finish_that_have_read_the_same_records_only_the_first_commits() {
         let record = |phase| RolloutRecord {
             phase,
-            ..crate::rollout::pinned::record()
+            ..crate::program_upgrade::pinned::record()
         };
         for is_finish_first in [false, true] {
             let folder = tempfile::tempdir().unwrap();
