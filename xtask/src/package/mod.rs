@@ -1,29 +1,19 @@
 //! `cargo xtask package`: the program without shared libraries, and packages of it for Debian, Fedora and containers.
 //!
-//! The same commit gives the same bytes in any folder: every time is the commit's, files are sorted and belong to root, and
-//! the program has no path of this machine. The content is what `revoada install` writes. All archives are made here, by a
-//! page of code each. Rejected: cargo-deb and cargo-generate-rpm. They are two more programs to build, each with a list of
-//! files of its own, and the image would still need a third way.
+//! The same commit gives the same bytes in any folder: every time is the commit's, and the program has no path of this
+//! machine. The content is what `revoada install` writes. The program in `xtask/package-writer` makes the archives.
 
-mod archive;
-mod deb;
-mod files;
-mod image;
 mod program;
-mod rpm;
-mod rpm_header;
-mod scripts;
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::time::Instant;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use sha2::{Digest as _, Sha256};
 
 use crate::cargo;
-use files::PackagedFile;
 pub use program::Architecture;
 
 /// The arguments, for `--help`.
@@ -48,8 +38,6 @@ for that target.
 
 const NAME: &str = "revoada";
 const VERSION: &str = env!("CARGO_PKG_VERSION");
-const LICENCE: &str = env!("CARGO_PKG_LICENSE");
-const SUMMARY: &str = "control plane that keeps a cluster in its declared topology";
 
 /// The arguments of the command.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -72,14 +60,6 @@ impl PackageArguments {
         }
         Some(arguments)
     }
-}
-
-/// The common parts of all packages of one architecture.
-struct PackageContent<'a> {
-    architecture: Architecture,
-    /// Seconds since 1970, for every file and field that has a time.
-    time: u32,
-    files: &'a [PackagedFile],
 }
 
 /// The packages of one architecture.
@@ -114,35 +94,57 @@ pub fn run(arguments: &PackageArguments) -> Result<bool> {
 
 /// Builds the program and the packages of one architecture into the folder `out`.
 pub fn build(architecture: Architecture, target: &Path, out: &Path) -> Result<BuiltPackages> {
-    let time = commit_time()?;
+    let time = commit_time()?.to_string();
     let program = program::build(architecture, target)?;
-    let files = files::collect(
-        &program,
-        program::runnable(architecture, &program, target)?.as_path(),
-        target,
-    )?;
-    let content = PackageContent {
-        architecture,
-        time,
-        files: &files,
-    };
+    let installed = install(&program, &program::runnable(architecture, &program, target)?, target)?;
     fs::create_dir_all(out).with_context(|| format!("cannot create {}", out.display()))?;
     let (debian, machine) = (architecture.debian(), architecture.machine());
     let packages = BuiltPackages {
         deb: out.join(format!("{NAME}_{VERSION}_{debian}.deb")),
-        rpm: out.join(format!("{NAME}-{VERSION}-{}.{machine}.rpm", rpm::RELEASE)),
+        rpm: out.join(format!("{NAME}-{VERSION}-1.{machine}.rpm")),
         image: out.join(format!("{NAME}-{VERSION}-{debian}.oci.tar")),
     };
     let bare = out.join(format!("{NAME}-{VERSION}-linux-{debian}"));
     fs::copy(&program, &bare).with_context(|| format!("cannot write {}", bare.display()))?;
-    write(&packages.deb, &deb::package(&content)?)?;
-    write(&packages.rpm, &rpm::package(&content)?)?;
-    write(&packages.image, &image::archive(&content)?)?;
+    for (format, architecture, package) in [
+        ("deb", debian, &packages.deb),
+        ("rpm", machine, &packages.rpm),
+        ("image", debian, &packages.image),
+    ] {
+        let status = writer_cargo(target, "run")
+            .args(["--release", "--locked", "--", format, VERSION, architecture, &time])
+            .args([&installed, package])
+            .status()
+            .context("cannot start cargo run")?;
+        ensure!(status.success(), "cannot write {}", package.display());
+    }
     Ok(packages)
 }
 
-fn write(path: &Path, bytes: &[u8]) -> Result<()> {
-    fs::write(path, bytes).with_context(|| format!("cannot write {}", path.display()))
+/// Returns a cargo command for the writer of packages, which is outside the workspace.
+pub fn writer_cargo(target: &Path, subcommand: &str) -> Command {
+    let manifest = "--manifest-path=xtask/package-writer/Cargo.toml";
+    cargo::command(&target.join("package-writer"), &[subcommand, manifest])
+}
+
+/// Installs `program` into a new folder, and returns that folder. `runnable` is a build of it that runs here.
+fn install(program: &Path, runnable: &Path, target: &Path) -> Result<PathBuf> {
+    let stage = target.join("package-stage");
+    if stage.is_dir() {
+        fs::remove_dir_all(&stage).with_context(|| format!("cannot delete {}", stage.display()))?;
+    }
+    // Nothing of this user's environment may get into a help text.
+    let status = Command::new(runnable)
+        .args(["install", "--root"])
+        .arg(&stage)
+        .env_clear()
+        .stdout(Stdio::null())
+        .status()
+        .with_context(|| format!("cannot start {}", runnable.display()))?;
+    ensure!(status.success(), "revoada install --root exited with {status}");
+    let installed = stage.join("usr/bin").join(NAME);
+    fs::copy(program, &installed).with_context(|| format!("cannot write {}", installed.display()))?;
+    Ok(stage)
 }
 
 /// Returns the time of the commit, or the one that `SOURCE_DATE_EPOCH` names where there is no commit. Warns about changes
@@ -181,17 +183,14 @@ fn sums(out: &Path) -> Result<String> {
     }
     lines.sort();
     let text: String = lines.iter().map(|(name, sum)| format!("{sum}  {name}\n")).collect();
-    write(&out.join(SUMS), text.as_bytes())?;
+    let file = out.join(SUMS);
+    fs::write(&file, &text).with_context(|| format!("cannot write {}", file.display()))?;
     Ok(text)
 }
 
 /// The SHA-256 of `bytes`, in hexadecimal.
 fn sha256(bytes: &[u8]) -> String {
-    hex(&Sha256::digest(bytes))
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    Sha256::digest(bytes).iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 #[cfg(test)]

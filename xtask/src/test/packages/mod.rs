@@ -11,15 +11,16 @@ mod sources;
 use std::path::Path;
 use std::process::Command;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use test_machines::{Debian, SystemdMachine};
 
 use super::report::{NotRun, TestRunReport};
 use super::tools::{self, SystemTool};
-use super::{needed_step, step};
+use super::{needed_step, passed, step};
 use crate::package::{self, Architecture, BuiltPackages};
 
 // The names of the steps share a prefix, so that `--only packages` runs them all.
+const WRITER: &str = "packages: the writer";
 const BUILD: &str = "packages: build";
 const DEB: &str = "packages: the .deb";
 const IMAGE: &str = "packages: the image";
@@ -27,7 +28,7 @@ const INSTALL: &str = "packages: cargo install";
 pub const LIBRARY: &str = "packages: the library";
 const CRATES: &str = "packages: the crates";
 /// The steps that build all that they need. [`LIBRARY`] also needs the program.
-pub const SELF_CONTAINED_STEPS: [&str; 5] = [BUILD, DEB, IMAGE, INSTALL, CRATES];
+pub const SELF_CONTAINED_STEPS: [&str; 6] = [WRITER, BUILD, DEB, IMAGE, INSTALL, CRATES];
 
 /// Programs that these steps need, and the Debian packages that bring them.
 const TOOLS: [SystemTool; 3] = [
@@ -38,6 +39,7 @@ const TOOLS: [SystemTool; 3] = [
 
 /// Runs all of it, building to `target`. What cannot run here is reported with the reason.
 pub fn check(report: &mut TestRunReport, target: &Path, program: Option<&Path>) -> Result<()> {
+    writer(report, target)?;
     if [BUILD, DEB, IMAGE].iter().any(|name| report.wants(name)) {
         built_packages(report, target)?;
     }
@@ -46,6 +48,23 @@ pub fn check(report: &mut TestRunReport, target: &Path, program: Option<&Path>) 
         step(report, LIBRARY, || judged(library::check(target, program)))?;
     }
     step(report, CRATES, || judged(sources::crates(target)))
+}
+
+/// Checks the formatting and the lints of the writer of packages, and runs its tests.
+fn writer(report: &mut TestRunReport, target: &Path) -> Result<()> {
+    let checks: [(&str, &[&str]); 3] = [
+        ("fmt", &["--check"]),
+        ("clippy", &["--locked", "--all-targets", "--", "--deny", "warnings"]),
+        ("test", &["--locked"]),
+    ];
+    step(report, WRITER, || {
+        let mut have_passed = true;
+        for (subcommand, arguments) in checks {
+            let status = package::writer_cargo(target, subcommand).args(arguments).status();
+            have_passed &= status.context("cannot start cargo")?.success();
+        }
+        Ok(passed(have_passed))
+    })
 }
 
 /// Builds the packages, and installs those whose steps are wanted.
@@ -95,7 +114,7 @@ fn packages(report: &mut TestRunReport, target: &Path) -> Result<Option<BuiltPac
         let packages = package::build(architecture, target, &target.join("package"));
         judged(packages.map(|packages| {
             built = Some(packages);
-            super::passed(true)
+            passed(true)
         }))
     })?;
     Ok(built)

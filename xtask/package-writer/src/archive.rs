@@ -1,13 +1,11 @@
-//! The archives that packages are made of: tar (POSIX ustar), ar, and gzip without a time.
+//! The archives that packages are made of: tar (POSIX ustar) and ar.
 //!
 //! Rejected: the crates `tar` and `ar`. A header is a page of code, and dpkg wants names that begin with `./`, which `tar`
 //! removes.
 
 use std::collections::BTreeMap;
-use std::io::Write as _;
 
-use anyhow::{Context, Result, ensure};
-use flate2::{Compression, GzBuilder};
+use anyhow::{Result, ensure};
 
 use super::files::PackagedFile;
 
@@ -81,20 +79,12 @@ pub fn ar(members: &[(&str, &[u8])], time: u32) -> Vec<u8> {
     archive
 }
 
-/// Compresses `bytes`. The result depends on nothing else.
-pub fn gzip(bytes: &[u8]) -> Result<Vec<u8>> {
-    let mut writer = GzBuilder::new().write(Vec::new(), Compression::default());
-    writer
-        .write_all(bytes)
-        .and_then(|()| writer.finish())
-        .context("cannot compress a file")
-}
-
 #[cfg(test)]
 mod tests {
     use std::process::Command;
 
     use super::*;
+    use crate::gzip;
 
     #[test]
     fn other_programs_read_the_archives() {

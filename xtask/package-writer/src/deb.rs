@@ -3,9 +3,9 @@
 use anyhow::Result;
 use md5::{Digest as _, Md5};
 
-use super::archive::{ar, gzip, tar};
+use super::archive::{ar, tar};
 use super::files::{NEEDRESTART, PackagedFile};
-use super::{NAME, PackageContent, SUMMARY, VERSION, hex, scripts};
+use super::{NAME, PackageContent, SUMMARY, gzip, hex, scripts};
 
 /// The folder in which Debian's zsh looks for the completions of packages; others look in [`ZSH_FOLDER`].
 const DEBIAN_ZSH_FOLDER: &str = "usr/share/zsh/vendor-completions/";
@@ -50,10 +50,10 @@ fn part(name: &str, mode: u32, text: String) -> PackagedFile {
 /// The fields of the package (deb-control(5)).
 fn control(content: &PackageContent<'_>) -> String {
     let kib: usize = content.files.iter().map(|file| file.size().div_ceil(1024)).sum();
-    let architecture = content.architecture.debian();
+    let (version, architecture) = (content.version, content.architecture);
     let description = scripts::DESCRIPTION.trim().replace('\n', "\n ");
     format!(
-        "Package: {NAME}\nVersion: {VERSION}\nArchitecture: {architecture}\nMaintainer: The revoada authors\n\
+        "Package: {NAME}\nVersion: {version}\nArchitecture: {architecture}\nMaintainer: The revoada authors\n\
          Installed-Size: {kib}\nDepends: passwd\nRecommends: restic\nSection: admin\nPriority: optional\n\
          Description: {SUMMARY}\n {description}\n"
     )
@@ -85,12 +85,12 @@ mod tests {
     use flate2::read::GzDecoder;
 
     use super::*;
-    use crate::package::Architecture;
 
     /// Returns the script `postrm` from the first archive of a package.
     fn packaged_postrm() -> String {
         let content = PackageContent {
-            architecture: Architecture::X86_64,
+            version: "1.2.3",
+            architecture: "amd64",
             time: 0,
             files: &[],
         };

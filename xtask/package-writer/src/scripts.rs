@@ -14,7 +14,7 @@ pub const DESCRIPTION: &str = include_str!("scripts/description.txt");
 
 /// After an installation or an upgrade.
 pub fn installed() -> String {
-    // A link to the script that `revoada install` runs; `cargo package` copies it.
+    // A link to the script that `revoada install` runs.
     let add_user = include_str!("scripts/add-user.sh");
     format!("{add_user}{}", include_str!("scripts/installed.sh"))
 }

@@ -6,9 +6,9 @@
 use anyhow::Result;
 use serde_json::{Value, json};
 
-use super::archive::{gzip, tar};
+use super::archive::tar;
 use super::files::PackagedFile;
-use super::{LICENCE, NAME, PackageContent, SUMMARY, VERSION, sha256};
+use super::{LICENCE, NAME, PackageContent, SUMMARY, gzip, sha256};
 
 const PROGRAM: &str = "usr/bin/revoada";
 /// Commands use it for files that they do not keep.
@@ -44,9 +44,10 @@ fn layout(content: &PackageContent<'_>, layer: Vec<u8>, config: Vec<u8>) -> Vec<
     });
     let manifest = manifest.to_string().into_bytes();
     let mut listed = described("manifest.v1+json", &manifest);
-    listed["platform"] = json!({"os": "linux", "architecture": content.architecture.debian()});
-    let name = format!("localhost/{NAME}:{VERSION}");
-    listed["annotations"] = json!({"io.containerd.image.name": name, "org.opencontainers.image.ref.name": VERSION});
+    listed["platform"] = json!({"os": "linux", "architecture": content.architecture});
+    let version = content.version;
+    let name = format!("localhost/{NAME}:{version}");
+    listed["annotations"] = json!({"io.containerd.image.name": name, "org.opencontainers.image.ref.name": version});
     let index =
         json!({"schemaVersion": 2, "mediaType": "application/vnd.oci.image.index.v1+json", "manifests": [listed]});
     let path = |bytes: &[u8]| format!("blobs/sha256/{}", sha256(bytes));
@@ -66,11 +67,11 @@ fn config(content: &PackageContent<'_>, layer: &str) -> Value {
     let labels = json!({
         "org.opencontainers.image.title": NAME,
         "org.opencontainers.image.description": SUMMARY,
-        "org.opencontainers.image.version": VERSION,
+        "org.opencontainers.image.version": content.version,
         "org.opencontainers.image.licenses": LICENCE,
     });
     json!({
-        "architecture": content.architecture.debian(),
+        "architecture": content.architecture,
         "os": "linux",
         "created": rfc3339(content.time),
         "config": {

@@ -8,13 +8,12 @@ use std::collections::BTreeMap;
 use anyhow::{Context, Result};
 use md5::{Digest as _, Md5};
 
-use super::archive::gzip;
 use super::files::{DATA, NEEDRESTART, PackagedFile};
 use super::rpm_header::{RpmValue as V, render};
-use super::{LICENCE, NAME, PackageContent, SUMMARY, VERSION, scripts, sha256};
+use super::{LICENCE, NAME, PackageContent, SUMMARY, gzip, scripts, sha256};
 
 /// The number of the package among those of one version.
-pub const RELEASE: &str = "1";
+const RELEASE: &str = "1";
 
 /// The tags of the regions, and numbers of the format.
 const SIGNATURES: u32 = 62;
@@ -74,12 +73,12 @@ fn size(bytes: usize) -> Result<u32> {
 
 /// The beginning of the file, by which `file` knows it.
 fn lead(content: &PackageContent<'_>) -> Vec<u8> {
-    let processor = match content.architecture.debian() {
-        "amd64" => 1,
+    let processor = match content.architecture {
+        "x86_64" => 1,
         _ => 19,
     };
     let mut lead = vec![0xed, 0xab, 0xee, 0xdb, 3, 0, 0, 0, 0, processor];
-    lead.extend(format!("{NAME}-{VERSION}-{RELEASE}").bytes());
+    lead.extend(format!("{NAME}-{}-{RELEASE}", content.version).bytes());
     lead.resize(76, 0);
     lead.extend([0, 1, 0, 5]);
     lead.resize(96, 0);
@@ -87,13 +86,13 @@ fn lead(content: &PackageContent<'_>) -> Vec<u8> {
 }
 
 fn fields(content: &PackageContent<'_>) -> BTreeMap<u32, V> {
-    let machine = content.architecture.machine();
-    let version = format!("{VERSION}-{RELEASE}");
+    let machine = content.architecture;
+    let version = format!("{}-{RELEASE}", content.version);
     let names = |column: fn(&(&str, u32, &str)) -> String| V::Texts(NEEDS.iter().map(column).collect());
     BTreeMap::from([
         (100, V::Texts(vec!["C".to_owned()])),
         (1000, V::text(NAME)),
-        (1001, V::text(VERSION)),
+        (1001, V::text(content.version)),
         (1002, V::text(RELEASE)),
         (1004, V::Translated(SUMMARY.to_owned())),
         (1005, V::Translated(scripts::DESCRIPTION.trim().to_owned())),

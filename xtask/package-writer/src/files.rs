@@ -2,12 +2,10 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::{Command, Stdio};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 
-use super::archive::gzip;
-use crate::cargo;
+use super::gzip;
 
 /// A file or an empty folder, which belongs to root.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,32 +52,17 @@ const ENGINE_FILES: &str = "etc/container";
 pub const DATA: &str = "var/lib/revoada";
 const MANUAL: &str = "usr/share/man/";
 
-/// All files of the packages of `program`, sorted by path. `runnable` is a build of it that runs here, which writes them.
-pub fn collect(program: &Path, runnable: &Path, target: &Path) -> Result<Vec<PackagedFile>> {
-    let stage = target.join("package-stage");
-    if stage.is_dir() {
-        fs::remove_dir_all(&stage).with_context(|| format!("cannot delete {}", stage.display()))?;
-    }
-    // Nothing of this user's environment may get into a help text.
-    let status = Command::new(runnable)
-        .args(["install", "--root"])
-        .arg(&stage)
-        .env_clear()
-        .stdout(Stdio::null())
-        .status()
-        .with_context(|| format!("cannot start {}", runnable.display()))?;
-    if !status.success() {
-        bail!("revoada install --root exited with {status}");
-    }
+/// Returns the files of a package, sorted by path. `installed` is the folder of `revoada install --root`.
+pub fn collect(installed: &Path) -> Result<Vec<PackagedFile>> {
     let mut files = vec![
         PackagedFile::folder("etc/revoada", 0o755),
         PackagedFile::folder(DATA, 0o700),
-        PackagedFile::readable("usr/share/doc/revoada/copyright", copyright()?.into_bytes()),
+        PackagedFile::readable("usr/share/doc/revoada/copyright", copyright().into_bytes()),
     ];
-    read(&stage, "", &mut files)?;
+    read(installed, "", &mut files)?;
     files.retain(|file| !file.path.starts_with(ENGINE_FILES));
     for file in &mut files {
-        finish(file, program)?;
+        finish(file)?;
     }
     files.sort_by(|a, b| a.path.cmp(&b.path));
     Ok(files)
@@ -102,11 +85,10 @@ fn read(folder: &Path, path: &str, files: &mut Vec<PackagedFile>) -> Result<()> 
     Ok(())
 }
 
-/// Replaces the program by the one of the package, and compresses manual pages, as all distributions do.
-fn finish(file: &mut PackagedFile, program: &Path) -> Result<()> {
+/// Makes the program executable, and compresses manual pages, as all distributions do.
+fn finish(file: &mut PackagedFile) -> Result<()> {
     if file.path == PROGRAM {
         file.mode = 0o755;
-        file.content = Some(fs::read(program).with_context(|| format!("cannot read {}", program.display()))?);
     } else if file.path.starts_with(MANUAL) {
         file.path.push_str(".gz");
         file.content = file.content.take().map(|page| gzip(&page)).transpose()?;
@@ -115,15 +97,14 @@ fn finish(file: &mut PackagedFile, program: &Path) -> Result<()> {
 }
 
 /// Debian's file of licences (https://www.debian.org/doc/packaging-manuals/copyright-format/1.0/).
-fn copyright() -> Result<String> {
-    let licence = cargo::root().join("LICENSE-MIT");
-    let text = fs::read_to_string(&licence).with_context(|| format!("cannot read {}", licence.display()))?;
+fn copyright() -> String {
+    let text = include_str!("../../../LICENSE-MIT");
     let holder = text.lines().find(|line| line.starts_with("Copyright"));
     let lines = text.lines().map(|line| match line.trim() {
         "" => " .\n".to_owned(),
         line => format!(" {line}\n"),
     });
-    Ok(format!(
+    format!(
         "Format: https://www.debian.org/doc/packaging-manuals/copyright-format/1.0/\n\
          Upstream-Name: {}\n\nFiles: *\nCopyright: {}\nLicense: Apache-2.0 or MIT\n\n\
          License: Apache-2.0\n The text is in /usr/share/common-licenses/Apache-2.0 and at\n \
@@ -134,5 +115,5 @@ fn copyright() -> Result<String> {
             .trim_start_matches("Copyright")
             .trim(),
         lines.collect::<String>()
-    ))
+    )
 }
