@@ -13,7 +13,7 @@ pub struct PackagedFile {
     /// The path, without the slash at its beginning.
     pub path: String,
     /// The permissions, without the type.
-    pub mode: u32,
+    pub mode: u16,
     /// The bytes; none for a folder.
     pub content: Option<Vec<u8>>,
 }
@@ -29,7 +29,7 @@ impl PackagedFile {
     }
 
     /// A folder that the package has even if it is empty.
-    pub fn folder(path: &str, mode: u32) -> Self {
+    pub fn folder(path: &str, mode: u16) -> Self {
         Self {
             path: path.to_owned(),
             mode,

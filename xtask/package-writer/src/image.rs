@@ -3,6 +3,8 @@
 //! The archive has the layout of OCI and, beside it, the index of Docker's older archives, so that `podman load` and every
 //! `docker load` read it.
 
+use std::time::{Duration, UNIX_EPOCH};
+
 use anyhow::Result;
 use serde_json::{Value, json};
 
@@ -64,6 +66,8 @@ fn layout(content: &PackageContent<'_>, layer: Vec<u8>, config: Vec<u8>) -> Vec<
 
 /// The configuration of the image (https://github.com/opencontainers/image-spec/blob/main/config.md).
 fn config(content: &PackageContent<'_>, layer: &str) -> Value {
+    let created = UNIX_EPOCH + Duration::from_secs(content.time.into());
+    let created = humantime::format_rfc3339_seconds(created).to_string();
     let labels = json!({
         "org.opencontainers.image.title": NAME,
         "org.opencontainers.image.description": SUMMARY,
@@ -73,7 +77,7 @@ fn config(content: &PackageContent<'_>, layer: &str) -> Value {
     json!({
         "architecture": content.architecture,
         "os": "linux",
-        "created": rfc3339(content.time),
+        "created": created,
         "config": {
             "Entrypoint": [format!("/{PROGRAM}")],
             "Cmd": ["--help"],
@@ -84,34 +88,6 @@ fn config(content: &PackageContent<'_>, layer: &str) -> Value {
             "Labels": labels,
         },
         "rootfs": {"type": "layers", "diff_ids": [format!("sha256:{layer}")]},
-        "history": [{"created": rfc3339(content.time), "created_by": "cargo xtask package"}],
+        "history": [{"created": created, "created_by": "cargo xtask package"}],
     })
-}
-
-/// The time in UTC (days to a date: https://howardhinnant.github.io/date_algorithms.html#civil_from_days).
-fn rfc3339(seconds: u32) -> String {
-    let (days, second) = (seconds / 86_400 + 719_468, seconds % 86_400);
-    let (era, day_of_era) = (days / 146_097, days % 146_097);
-    let year = (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year + year / 4 - year / 100);
-    let month = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * month + 2) / 5 + 1;
-    let (year, month) = match month < 10 {
-        true => (year + era * 400, month + 3),
-        false => (year + era * 400 + 1, month - 9),
-    };
-    let (hour, minute, second) = (second / 3_600, second / 60 % 60, second % 60);
-    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}Z")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn times_are_those_of_the_calendar() {
-        assert_eq!(rfc3339(0), "1970-01-01T00:00:00Z");
-        assert_eq!(rfc3339(951_827_696), "2000-02-29T12:34:56Z");
-        assert_eq!(rfc3339(1_798_761_599), "2026-12-31T23:59:59Z");
-    }
 }

@@ -10,7 +10,6 @@ mod deb;
 mod files;
 mod image;
 mod rpm;
-mod rpm_header;
 mod scripts;
 
 use std::fs;
@@ -70,9 +69,5 @@ fn gzip(bytes: &[u8]) -> Result<Vec<u8>> {
 
 /// The SHA-256 of `bytes`, in hexadecimal.
 fn sha256(bytes: &[u8]) -> String {
-    hex(&Sha256::digest(bytes))
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(Sha256::digest(bytes))
 }

@@ -42,8 +42,8 @@ pub fn check(report: &mut TestRunReport) -> Result<()> {
         return Ok(());
     }
     tools::install_missing(&TOOLS);
-    if let Some((checker, ..)) = CHECKS.iter().find(|(checker, ..)| !tools::is_there(checker[0])) {
-        report.not_run.push(NotRun::new(STEP, format!("needs {}", checker[0])));
+    if let Some(missing) = tools::first_missing(&TOOLS) {
+        report.not_run.push(NotRun::new(STEP, format!("needs {missing}")));
         return Ok(());
     }
     step(report, STEP, || Ok(passed(are_clean()?)))

@@ -101,6 +101,11 @@ pub fn install_missing(tools: &[SystemTool]) {
     }
 }
 
+/// Returns the program of the first of `tools` that this machine lacks.
+pub fn first_missing(tools: &[SystemTool]) -> Option<&'static str> {
+    tools.iter().map(|tool| tool.program).find(|program| !is_there(program))
+}
+
 /// Updates the lists of packages, in a few attempts: apt waits for dpkg's lock, but not for that of the lists.
 fn update_lists() -> bool {
     [0, 5, 15, 40].into_iter().any(|pause_s| {

@@ -37,6 +37,9 @@ const TOOLS: [SystemTool; 3] = [
     SystemTool::new("ip", "iproute2"),
 ];
 
+/// The programs with which the tests of the writer read its packages.
+const WRITER_TOOLS: [SystemTool; 2] = [SystemTool::new("dpkg", "dpkg"), SystemTool::new("rpm", "rpm")];
+
 /// Runs all of it, building to `target`. What cannot run here is reported with the reason.
 pub fn check(report: &mut TestRunReport, target: &Path, program: Option<&Path>) -> Result<()> {
     writer(report, target)?;
@@ -52,6 +55,14 @@ pub fn check(report: &mut TestRunReport, target: &Path, program: Option<&Path>) 
 
 /// Checks the formatting and the lints of the writer of packages, and runs its tests.
 fn writer(report: &mut TestRunReport, target: &Path) -> Result<()> {
+    if !report.wants(WRITER) {
+        return Ok(());
+    }
+    tools::install_missing(&WRITER_TOOLS);
+    if let Some(missing) = tools::first_missing(&WRITER_TOOLS) {
+        report.not_run.push(NotRun::new(WRITER, format!("needs {missing}")));
+        return Ok(());
+    }
     let checks: [(&str, &[&str]); 3] = [
         ("fmt", &["--check"]),
         ("clippy", &["--locked", "--all-targets", "--", "--deny", "warnings"]),
