@@ -164,7 +164,7 @@ mod tests {
     #[test]
     fn a_circle_is_found_through_every_form_of_import() {
         let found = findings(
-            "revoada-new",
+            "base/new",
             &[
                 ("a.rs", "use crate::{x::{y, z}, b};"),
                 ("b/mod.rs", "use super::c::Thing;"),
@@ -179,7 +179,7 @@ mod tests {
     #[test]
     fn only_an_exempt_crate_may_have_a_circle() {
         let texts = [("a.rs", "use crate::b;"), ("b.rs", "use crate::a;"), ("lib.rs", "")];
-        assert_eq!(findings("revoada-new", &texts).len(), 1);
+        assert_eq!(findings("base/new", &texts).len(), 1);
         assert_eq!(findings("cluster/sim", &texts), [""; 0]);
     }
 
@@ -190,10 +190,10 @@ mod tests {
             ("audit.rs", "use crate::access;"),
             ("lib.rs", ""),
         ];
-        assert_eq!(findings("revoada-store", &known), [""; 0]);
+        assert_eq!(findings("cluster/store", &known), [""; 0]);
         assert_eq!(findings("cluster/mesh", &known).len(), 1);
         let other = [("a.rs", "use crate::b;"), ("b.rs", "use crate::a;"), ("lib.rs", "")];
-        assert_eq!(findings("revoada-store", &other).len(), 1);
+        assert_eq!(findings("cluster/store", &other).len(), 1);
     }
 
     #[test]
@@ -204,7 +204,7 @@ mod tests {
             ("bin/tool/main.rs", "use a::Imported;"),
             ("lib.rs", ""),
         ];
-        let found = findings("revoada-new", &texts);
+        let found = findings("base/new", &texts);
         assert_eq!(found.len(), 1, "{found:?}");
         assert!(found[0].contains(": a → b → a."), "{found:?}");
     }
@@ -212,7 +212,7 @@ mod tests {
     #[test]
     fn comments_tests_and_nested_modules_make_no_circle() {
         let found = findings(
-            "revoada-new",
+            "base/new",
             &[
                 ("a.rs", "use crate::b;"),
                 (

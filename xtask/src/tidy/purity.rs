@@ -161,6 +161,14 @@ mod tests {
         check_text("crates/cluster/node/src/x.rs", text, &[]);
     }
 
+    /// A rule for a crate that has moved would pass without checking anything.
+    #[test]
+    fn every_rule_names_folders_that_exist() {
+        for folder in RULES.iter().flat_map(|rule| rule.below) {
+            assert!(crate::cargo::root().join(folder).is_dir(), "{folder}");
+        }
+    }
+
     #[test]
     fn raft_is_named_in_one_module_only() {
         let text = "use openraft::Raft;";
