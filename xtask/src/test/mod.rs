@@ -1,7 +1,17 @@
 //! Everything that CI runs, in one command, with one report at its end.
 //!
-//! A failed step does not stop the next one unless that one needs what it made: one run tells all. Rejected: a test
-//! runner of its own (nextest), one more thing to install where `cargo test` does.
+//! A failed step does not stop the next one unless that one needs what it made: one run tells all. The unit tests run
+//! before all other tests, because they fail soonest. No step depends on how much time has passed.
+//!
+//! Rejected: cargo-nextest, because it would remove neither the lanes nor the parsing.
+//!
+//! - The lanes also hold clippy, the manual's commands, the released versions and etcd's own tests, which it cannot run.
+//! - Tests state their needs in `#[ignore = "…"]`, and CI fails if one was left out although it could have run. nextest
+//!   does not report these reasons (nextest-rs/nextest#490), and runs no documentation tests. So libtest's text would
+//!   still be read, and nextest's report as well.
+//!
+//! It would replace only the excerpts of failures and the numbers of threads. A machine without micromamba would compile
+//! it for minutes before the first test.
 
 mod failures;
 mod lanes;
@@ -150,6 +160,7 @@ pub fn run(plan: &TestRunPlan) -> Result<bool> {
 
 /// Runs the tests of CI. Most of them wait much, and the steps that only compute take the time that they leave.
 fn usual_steps(report: &mut TestRunReport, suites: &CargoSuites) -> Result<()> {
+    suites.units(report)?;
     suites.alone(report)?;
     // An emulated machine needs a processor for itself.
     if let Some(program) = program(suites) {
@@ -166,28 +177,22 @@ fn usual_steps(report: &mut TestRunReport, suites: &CargoSuites) -> Result<()> {
     )
 }
 
-/// Runs the steps of CI that wait much. Those that run one test at a time share three lanes of similar length.
+/// Runs the steps of CI that wait much. Those that run one test at a time share two lanes.
 fn waiting_steps(report: &mut TestRunReport, suites: &CargoSuites) -> Result<()> {
     suites.integration(report)?;
     let peers = |report: &mut TestRunReport| {
         suites.bridges(report)?;
         etcds_own_tests(report, suites)
     };
-    side_by_side(report, peers, |report| {
-        side_by_side(
-            report,
-            |report| as_a_user(report, suites),
-            |report| suites.units(report),
-        )
-    })
+    side_by_side(report, peers, |report| as_a_user(report, suites))
 }
 
 /// Runs all tests, and the long ones. Many of those measure times, so each has the machine for itself.
 fn long_steps(report: &mut TestRunReport, suites: &CargoSuites) -> Result<()> {
     tools::install_missing(tools::LONG_TOOLS);
+    suites.units(report)?;
     suites.clippy(report)?;
     without_test_features(report, suites)?;
-    suites.units(report)?;
     suites.documentation(report)?;
     suites.simulation(report)?;
     suites.integration(report)?;

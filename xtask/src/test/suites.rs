@@ -29,7 +29,7 @@ const TESTS_ALONE: [&str; 4] = [
 ];
 
 /// The targets of the simulation. They run on virtual time, so a busy machine changes no result.
-const SIMULATION_TARGETS: [&str; 5] = ["bootstrap", "joins", "mirror", "mirror_seeds", "seeds"];
+const SIMULATION_TARGETS: [&str; 6] = ["bootstrap", "jobs", "joins", "mirror", "mirror_seeds", "seeds"];
 
 /// The arguments of `cargo test` that compile every test, and every example as a test.
 const BUILD_ALL: [&str; 2] = ["--all-targets", "--no-run"];
@@ -90,16 +90,7 @@ impl CargoSuites {
     pub fn units(&self, report: &mut TestRunReport) -> Result<()> {
         // The one example that has tests: what `cargo xtask sim` runs.
         let units = ["--lib", "--bins", "--example", "simulate"];
-        suite(report, UNIT_TESTS, self.command(&units))?;
-        if self.length == TestRunLength::Long {
-            let long = report.outcomes.take_ignored_with_met_needs(true, |_| false);
-            let mut arguments = vec!["--lib", "--", "--ignored", "--exact"];
-            arguments.extend(long.iter().map(String::as_str));
-            if !long.is_empty() {
-                suite(report, &format!("{UNIT_TESTS}{IGNORED}"), self.command(&arguments))?;
-            }
-        }
-        Ok(())
+        self.targets(report, UNIT_TESTS, &units, &[], |arguments| self.command(arguments))
     }
 
     /// Runs the examples in the crates' documentation, in the time that other steps leave.
@@ -112,7 +103,7 @@ impl CargoSuites {
     pub fn integration(&self, report: &mut TestRunReport) -> Result<()> {
         let mut targets = cargo::test_targets()?;
         targets.retain(|name| !name.starts_with(BRIDGE_TESTS) && !SIMULATION_TARGETS.contains(&name.as_str()));
-        let targets: Vec<&str> = targets.iter().map(String::as_str).collect();
+        let targets = selection(targets.iter().map(String::as_str));
         let filter = TESTS_ALONE.map(|prefix| ["--skip", prefix]).concat();
         self.targets(report, INTEGRATION_TESTS, &targets, &filter, |arguments| {
             self.with_threads(arguments, TESTS_AT_A_TIME)
@@ -121,7 +112,7 @@ impl CargoSuites {
 
     /// Runs the seeds of the simulation in the time that other steps leave.
     pub fn simulation(&self, report: &mut TestRunReport) -> Result<()> {
-        self.targets(report, SIMULATION, &SIMULATION_TARGETS, &[], |arguments| {
+        self.targets(report, SIMULATION, &selection(SIMULATION_TARGETS), &[], |arguments| {
             lanes::in_spare_time(&self.command(arguments))
         })
     }
@@ -129,7 +120,7 @@ impl CargoSuites {
     /// Runs the tests that need the machine for themselves.
     pub fn alone(&self, report: &mut TestRunReport) -> Result<()> {
         let test = |arguments: &[&str]| self.with_threads(arguments, "1");
-        self.targets(report, ONE_AT_A_TIME, &[PROCESS_TARGET], &TESTS_ALONE, test)
+        self.targets(report, ONE_AT_A_TIME, &["--test", PROCESS_TARGET], &TESTS_ALONE, test)
     }
 
     /// Runs the tests of the bridges, one at a time.
@@ -149,7 +140,7 @@ impl CargoSuites {
                 }
             };
             let test = |arguments: &[&str]| self.with_threads(arguments, "1");
-            self.targets(report, &name, &[&bridge], filter, test)?;
+            self.targets(report, &name, &["--test", &bridge], filter, test)?;
         }
         Ok(())
     }
@@ -179,7 +170,8 @@ impl CargoSuites {
         command
     }
 
-    /// Runs the tests of these targets that pass the filter, and then those that are ignored for a need that is met here.
+    /// Runs the tests that pass the filter, and then those that are ignored for a need that is met here. `targets` are
+    /// arguments of cargo.
     fn targets(
         &self,
         report: &mut TestRunReport,
@@ -188,7 +180,7 @@ impl CargoSuites {
         filter: &[&str],
         test: impl Fn(&[&str]) -> Command,
     ) -> Result<()> {
-        let mut arguments: Vec<&str> = targets.iter().flat_map(|target| ["--test", target]).collect();
+        let mut arguments = targets.to_vec();
         suite(report, name, test(&[&arguments[..], &["--"], filter].concat()))?;
         let is_long = self.length == TestRunLength::Long;
         let is_met = |need: &str| [BINARY, PEERS].contains(&need) || is_met(need);
@@ -200,6 +192,11 @@ impl CargoSuites {
         arguments.extend(able.iter().map(String::as_str));
         suite(report, &format!("{name}{IGNORED}"), test(&arguments))
     }
+}
+
+/// Returns the arguments of cargo that select these test targets.
+fn selection<'a>(targets: impl IntoIterator<Item = &'a str>) -> Vec<&'a str> {
+    targets.into_iter().flat_map(|target| ["--test", target]).collect()
 }
 
 /// A need is a variable that is set, or a program on the search path.
