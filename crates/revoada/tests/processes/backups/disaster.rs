@@ -30,7 +30,6 @@ volumes: {own: {}}
 ";
 
 #[tokio::test]
-#[ignore = "long: cargo xtask test --long"]
 async fn three_new_machines_restore_the_application_with_its_rows_and_its_image() {
     if let Some(why) = lacking(&["ssh-keygen"]) {
         return not_run("backups::disaster", &why);

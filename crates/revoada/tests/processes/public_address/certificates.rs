@@ -49,7 +49,7 @@ async fn served_by_all(name: &str, trust: &ServerTrust) -> CertificateDer<'stati
 }
 
 #[tokio::test]
-#[ignore = "long: needs REVOADA_PEERS"]
+#[ignore = "needs REVOADA_PEERS"]
 async fn all_nodes_serve_the_same_certificates_also_after_the_leader_dies_during_an_order() {
     let test = "all_nodes_serve_the_same_certificates_also_after_the_leader_dies_during_an_order";
     if let Some(missing) = Hosts::missing_without_cuts() {
