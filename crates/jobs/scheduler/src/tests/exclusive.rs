@@ -358,3 +358,22 @@ fn a_job_that_is_not_exclusive_overlaps_after_a_purge_or_by_force() {
     assert!(bench.send(launch_backup(Some(1_120))).job.is_some());
     assert!(bench.send(launch_backup(None)).job.is_some());
 }
+
+#[test]
+fn a_group_that_waits_for_fencing_is_still_woken_by_free_room() {
+    let large = json!({"task": {"Resources": {"MemoryMB": 3_000}}});
+    let exclusive = merged(large.clone(), &json!({"Meta": {"exclusive": "true"}}));
+    let live = |bench: &SchedulerBench| Vec::from_iter(bench.live().iter().map(|one| one.name()));
+    let mut bench = SchedulerBench::new(1);
+    bench.send(run("one", 1, &exclusive));
+    bench.send(join(2, machine(2)));
+    bench.send(run("other", 1, &large));
+    bench.converge();
+    bench.send(node_status(WorkId(1), WorkNodeStatus::Down));
+    // The first instance waits for its fence, and the second one for room.
+    bench.send(run("one", 2, &exclusive));
+    assert_eq!(live(&bench), ["other.g[0]"]);
+    bench.send(stop("other", false));
+    bench.converge();
+    assert_eq!(live(&bench), ["one.g[1]"]);
+}

@@ -52,14 +52,20 @@ fn work_that_may_end_does_not_run_again_when_its_node_recovers() {
 }
 
 #[test]
-fn the_update_of_a_system_job_goes_on_when_the_node_of_its_step_disconnects() {
-    let (mut bench, system) = (SchedulerBench::new(2), json!({"Type": "system"}));
-    bench.send(run("logs", 1, &system));
-    bench.send(run("logs", 1, &with_image(&system, "b")));
-    let versions = |bench: &SchedulerBench| bench.live().iter().map(|one| one.job_version).sum::<u64>();
-    assert_eq!(versions(&bench), 1);
-    bench.send(node_status(NODE, WorkNodeStatus::Disconnected));
-    assert_eq!(versions(&bench), 2);
+fn the_update_of_a_system_job_goes_on_when_the_node_of_its_step_takes_no_more_allocations() {
+    let ineligible = WorkCommand::SetEligible {
+        node: NODE,
+        eligible: false,
+    };
+    for closing in [node_status(NODE, WorkNodeStatus::Disconnected), ineligible] {
+        let (mut bench, system) = (SchedulerBench::new(2), json!({"Type": "system"}));
+        bench.send(run("logs", 1, &system));
+        bench.send(run("logs", 1, &with_image(&system, "b")));
+        let versions = |bench: &SchedulerBench| bench.live().iter().map(|one| one.job_version).sum::<u64>();
+        assert_eq!(versions(&bench), 1);
+        bench.send(closing);
+        assert_eq!(versions(&bench), 2);
+    }
 }
 
 #[test]

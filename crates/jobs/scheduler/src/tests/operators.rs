@@ -348,3 +348,34 @@ fn an_allocation_of_a_failed_deployment_stays_given_up_after_garbage_collection(
     });
     assert_eq!(bench.live()[0].previous, Some(first.id));
 }
+
+#[test]
+fn a_replacement_beside_canaries_is_updated_in_place_at_once() {
+    let canary = json!({"group": {"Update": {"Canary": 1}}});
+    let mut bench = SchedulerBench::new(1);
+    bench.send(run("web", 1, &canary));
+    bench.converge();
+    bench.send(join(2, machine(2)));
+    // The tasks stay the same, so only the node of an allocation makes it outdated.
+    let on_second = json!({"Constraints": [{"LTarget": "${node.unique.name}", "Operand": "=", "RTarget": "n2"}]});
+    bench.send(run("web", 1, &merged(canary, &on_second)));
+    let live = |bench: &SchedulerBench| {
+        Vec::from_iter(bench.live().iter().map(|one| (one.node.0, one.job_version, one.canary)))
+    };
+    assert_eq!(live(&bench), [(1, 0, false), (2, 1, true)]);
+    bench.send(node_status(WorkId(1), WorkNodeStatus::Down));
+    assert_eq!(live(&bench), [(2, 1, true), (2, 1, false)]);
+}
+
+#[test]
+fn a_drain_continues_when_an_update_replaces_the_instance_that_it_waits_for() {
+    let live = |bench: &SchedulerBench| Vec::from_iter(bench.live().iter().map(|one| (one.node.0, one.job_version)));
+    let mut bench = SchedulerBench::new(1);
+    bench.send(run("web", 2, &json!({})));
+    bench.converge();
+    bench.send(join(2, machine(2)));
+    bench.send(drain(WorkId(1), 600));
+    assert_eq!(live(&bench), [(2, 0), (1, 0)]);
+    bench.send(run("web", 2, &with_image(&json!({}), "b")));
+    assert_eq!(live(&bench), [(2, 1), (2, 1)]);
+}

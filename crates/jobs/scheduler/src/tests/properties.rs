@@ -261,26 +261,6 @@ proptest! {
 }
 
 #[test]
-fn a_group_that_waits_for_fencing_is_still_woken_by_free_room() {
-    history(788);
-}
-
-#[test]
-fn a_replacement_beside_canaries_is_updated_in_place_at_once() {
-    history(836);
-}
-
-#[test]
-fn a_drain_continues_when_an_update_replaces_the_instance_that_it_waits_for() {
-    history(2582);
-}
-
-#[test]
-fn a_system_job_misses_no_step_of_its_update() {
-    check_convergence(history(8_699_604_095_275_000_974));
-}
-
-#[test]
 #[ignore = "long: cargo xtask test --long"]
 fn a_thousand_histories_are_safe_and_converge() {
     for seed in 0..1_000 {
