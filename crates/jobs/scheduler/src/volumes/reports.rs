@@ -244,20 +244,18 @@ impl WorkState {
         let parts = unknown.into_iter().filter_map(|whole| {
             let rest = &whole[prefix.len()..];
             let Some(of_copy) = name_of_copy(rest) else {
-                return Some((whole, rest.split_once('.')?));
+                let (namespace, name) = rest.split_once('.')?;
+                return Some((whole, before.recorded_spelling(namespace, name)));
             };
             // Only the copy of a transfer that a restore has forgotten gets a record, and only if it is the volume's sole trace.
             let (namespace, name) = of_copy.split_once('.')?;
-            let is_known =
-                before.has_transfers_of(namespace, name) || before.volumes_named(namespace, name).next().is_some();
+            let has_transfers = before.has_transfers_of(namespace, name);
+            let (namespace, name) = before.recorded_spelling(namespace, name);
+            let is_known = has_transfers || before.volumes_named(namespace, name).next().is_some();
             (!is_known).then_some((whole, (namespace, name)))
         });
         let (mut groups, mut last_namespace) = (Vec::new(), "");
         for (engine_name, (namespace, name)) in parts.take(room) {
-            let mut namespaces = before.all::<JobNamespace>().map(|known| known.name.as_str());
-            let namespace = namespaces
-                .find(|known| engine_name_part(known) == namespace)
-                .unwrap_or(namespace);
             let mut copies = self.volumes_named(namespace, name);
             if namespace.is_empty() || name.is_empty() || copies.any(|copy| copy.key.node == node.id) {
                 continue;
@@ -280,6 +278,21 @@ impl WorkState {
             };
             self.put(self.with_origin(found, node, &groups));
         }
+    }
+
+    /// Returns the namespace and the name for which two parts of an engine's name stand. A part that no record explains stays.
+    fn recorded_spelling<'a>(&'a self, namespace: &'a str, name: &'a str) -> (&'a str, &'a str) {
+        let mut namespaces = self.all::<JobNamespace>().map(|known| known.name.as_str());
+        let namespace = namespaces
+            .find(|known| engine_name_part(known) == namespace)
+            .unwrap_or(namespace);
+        let has_digest = name.contains("--");
+        let volumes = self.volumes_in(namespace).take_while(|_| has_digest);
+        let mut names = volumes.map(|known| known.key.name.as_str());
+        (
+            namespace,
+            names.find(|known| engine_name_part(known) == name).unwrap_or(name),
+        )
     }
 
     /// Adds the job of a volume that was found, and releases it if that job has gone on with another copy.
