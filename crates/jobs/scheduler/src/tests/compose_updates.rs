@@ -191,7 +191,6 @@ fn a_failed_migration_fails_the_deployment_of_the_services_that_wait_for_it() {
 fn a_global_service_tries_a_new_version_on_one_node() {
     let agent = |image| project("system", &[service("agent", image, 1, &Value::Null)]);
     let mut bench = SchedulerBench::new(3);
-    bench.send(WorkCommand::Volume(VolumeCommand::Enable));
     bench.send(agent("old"));
     bench.start_without_verdicts();
     for image in ["bad", "worse"] {

@@ -116,8 +116,9 @@ impl FencingSimulation {
 
     fn submit(&mut self) {
         let update = json!({"MaxParallel": self.dice.below(3), "Canary": self.dice.below(2), "AutoPromote": true});
+        let group = json!({"Update": update, "Networks": [{"Mode": "bridge"}]});
         let job = with_image(
-            &json!({"Meta": {"exclusive": "true"}, "group": {"Update": update}}),
+            &json!({"Meta": {"exclusive": "true"}, "group": group}),
             &self.dice.below(3).to_string(),
         );
         let count = 1 + self.dice.below(2) as u32;

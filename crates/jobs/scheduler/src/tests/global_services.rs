@@ -28,7 +28,7 @@ fn deployment_status(bench: &SchedulerBench) -> DeploymentStatus {
 
 #[test]
 fn the_global_service_follows_the_nodes_and_the_other_keeps_its_count() {
-    let mut bench = SchedulerBench::with_network(3);
+    let mut bench = SchedulerBench::new(3);
     bench.send(shop("a"));
     bench.converge();
     assert_eq!(
@@ -51,7 +51,7 @@ fn the_global_service_follows_the_nodes_and_the_other_keeps_its_count() {
 #[test]
 fn the_deployment_waits_for_the_global_service_and_fails_with_it() {
     for (healthy, expected) in [(true, DeploymentStatus::Successful), (false, DeploymentStatus::Failed)] {
-        let mut bench = SchedulerBench::with_network(1);
+        let mut bench = SchedulerBench::new(1);
         bench.send(shop("a"));
         bench.converge();
         bench.send(shop("b"));
@@ -70,7 +70,7 @@ fn the_deployment_waits_for_the_global_service_and_fails_with_it() {
 
 #[test]
 fn a_project_may_gain_replicated_services_and_no_service_changes_its_mode() {
-    let mut bench = SchedulerBench::with_network(2);
+    let mut bench = SchedulerBench::new(2);
     let only_global = json!({"Type": "system", "Meta": {META_GROUP_NAMES: "true"}, "group": {"Name": "proxy"}});
     bench.send(run("shop", 1, &only_global));
     bench.send(shop("a"));
@@ -83,10 +83,4 @@ fn a_project_may_gain_replicated_services_and_no_service_changes_its_mode() {
             .to_string()
             .contains("between global and replicated")
     );
-}
-
-#[test]
-fn an_unfinished_upgrade_refuses_the_mixture() {
-    let refusal = SchedulerBench::new(1).try_send(shop("a")).unwrap_err();
-    assert!(refusal.to_string().contains("revoada upgrade finish"));
 }

@@ -12,9 +12,8 @@ fn settings(is_enabled: bool) -> WorkCommand {
     }))
 }
 
-fn upgraded(nodes: u128, is_enabled: bool) -> SchedulerBench {
+fn cluster(nodes: u128, is_enabled: bool) -> SchedulerBench {
     let mut bench = SchedulerBench::new(nodes);
-    bench.send(WorkCommand::Volume(VolumeCommand::Enable));
     bench.send(settings(is_enabled));
     bench
 }
@@ -44,19 +43,10 @@ impl SchedulerBench {
 }
 
 #[test]
-fn nothing_is_stored_before_the_upgrade_is_finished() {
-    let mut bench = SchedulerBench::new(1);
-    let labels =
-        json!({"task": {"Config": {"labels": [{"traefik.http.routers.a.rule": "Host(`${NOMAD_JOB_ID}.test`)"}]}}});
-    bench.send(run("old", 1, &labels));
-    assert_eq!(bench.state.all::<RouteRecord>().len(), 0);
-    assert!(bench.refusal_of(settings(true)).contains("upgrade finish"));
-    assert!(
-        bench
-            .refusal_of(run("new", 1, &service(&["80"], "a")))
-            .contains("upgrade finish")
-    );
-    bench.send(WorkCommand::Volume(VolumeCommand::Enable));
+fn a_job_from_before_the_upgrade_gets_its_routes_when_the_ingress_is_enabled() {
+    // The job `old` has a label of Traefik with the rule Host(`${NOMAD_JOB_ID}.test`).
+    let mut bench = SchedulerBench::of_old_records(include_str!("../../testdata/0.7.0/ingress.txt"));
+    bench.change_leader();
     assert!(bench.state.route_plan().http.is_empty());
     bench.send(settings(true));
     bench.change_leader();
@@ -65,7 +55,7 @@ fn nothing_is_stored_before_the_upgrade_is_finished() {
 
 #[test]
 fn a_route_or_a_port_of_another_job_is_refused_until_that_stops() {
-    let mut bench = upgraded(1, true);
+    let mut bench = cluster(1, true);
     bench.send(run("first", 1, &service(&["a.test:80", "5432:5432"], "a")));
     let on_host = |port: u16| json!({"group": {"Networks": [{"ReservedPorts": [{"Label": "p", "Value": port}]}]}});
     bench.send(run("plain", 1, &on_host(6_000)));
@@ -87,7 +77,7 @@ fn a_route_or_a_port_of_another_job_is_refused_until_that_stops() {
 
 #[test]
 fn a_low_port_opens_only_for_a_submission_with_host_access() {
-    let mut bench = upgraded(1, false);
+    let mut bench = cluster(1, false);
     let submit = |has_host_access| {
         WorkCommand::Register(JobRegistration {
             has_host_access,
@@ -108,7 +98,7 @@ fn a_low_port_opens_only_for_a_submission_with_host_access() {
 fn every_kind_of_stop_waits_for_the_release_or_its_time_limit() {
     let stop_first = merged(service(&["80"], "b"), &json!({"group": {"UpdateOrder": "stop-first"}}));
     for case in 0..5 {
-        let mut bench = upgraded(2, true);
+        let mut bench = cluster(2, true);
         bench.send(run("shop", 2, &service(&["80"], "a")));
         bench.converge();
         bench.send(match case {
@@ -129,7 +119,7 @@ fn every_kind_of_stop_waits_for_the_release_or_its_time_limit() {
         }
         assert!(is_due(&bench), "case {case}");
     }
-    let mut disabled = upgraded(1, false);
+    let mut disabled = cluster(1, false);
     disabled.send(run("shop", 1, &service(&["80"], "a")));
     disabled.converge();
     disabled.send(stop("shop", false));
@@ -138,7 +128,7 @@ fn every_kind_of_stop_waits_for_the_release_or_its_time_limit() {
 
 #[test]
 fn a_routed_replica_stops_only_after_its_successor_is_healthy() {
-    let mut bench = upgraded(1, true);
+    let mut bench = cluster(1, true);
     bench.send(run("shop", 2, &service(&["a.test:8080", "5432:5432"], "a")));
     bench.converge();
     bench.send(run("shop", 2, &service(&["a.test:8080", "5432:5432"], "b")));
@@ -158,7 +148,7 @@ fn a_routed_replica_stops_only_after_its_successor_is_healthy() {
 
 #[test]
 fn a_failed_start_first_update_keeps_the_old_replica_through_its_rollback() {
-    let mut bench = upgraded(1, false);
+    let mut bench = cluster(1, false);
     let job = |image| {
         merged(
             service(&[], image),
@@ -186,7 +176,7 @@ fn a_fixed_port_or_a_volume_makes_an_update_stop_first() {
     let port = json!({"group": {"Networks": [{"ReservedPorts": [{"Label": "p", "Value": 6_000}]}]}});
     let volume = json!({"task": {"Config": {"mount": [{"type": "volume", "source": "rows", "target": "/data"}]}}});
     for changes in [port, volume] {
-        let mut bench = upgraded(1, true);
+        let mut bench = cluster(1, true);
         bench.send(run("shop", 1, &merged(service(&["80"], "a"), &changes)));
         bench.converge();
         bench.send(run("shop", 1, &merged(service(&["80"], "b"), &changes)));

@@ -41,14 +41,30 @@ struct SchedulerBench {
 }
 
 impl SchedulerBench {
-    fn new(nodes: u128) -> Self {
-        let mut bench = Self {
+    /// Makes a cluster without a leader.
+    fn empty() -> Self {
+        Self {
             state: WorkState::default(),
             stored: BTreeMap::new(),
             now_ns: 1_000 * SECOND,
             due_ns: None,
             loads: 0,
-        };
+        }
+    }
+
+    /// Makes a cluster without a leader of a file in `testdata/0.7.0`. Each line has a key, a tab and a value.
+    fn of_old_records(text: &str) -> Self {
+        let records = text.lines().map(|line| line.split_once('\t').unwrap());
+        Self {
+            stored: records.map(|(key, value)| (key.into(), value.into())).collect(),
+            // Their ids are those of the first load.
+            loads: 1,
+            ..Self::empty()
+        }
+    }
+
+    fn new(nodes: u128) -> Self {
+        let mut bench = Self::empty();
         bench.change_leader();
         for number in 1..=nodes {
             bench.send(join(number, machine(number)));
@@ -67,9 +83,16 @@ impl SchedulerBench {
         state
     }
 
+    /// Begins a term as the leader does: the migrations come before anything else.
     fn change_leader(&mut self) {
         self.loads += 1;
         self.state = self.loaded();
+        while !self.state.records_volumes() {
+            let enable = WorkCommand::Volume(VolumeCommand::Enable);
+            self.state.execute(enable, self.now_ns).unwrap();
+        }
+        let enable = WorkCommand::Network(NetworkCommand::Enable);
+        self.state.execute(enable, self.now_ns).unwrap();
         self.settle();
     }
 
@@ -173,6 +196,7 @@ fn machine(number: u128) -> NodeFingerprint {
         healthy: true,
         description: "Healthy".to_owned(),
     };
+    let attributes = [("kernel.name", "linux"), (NodeFingerprint::TUN, "true")];
     NodeFingerprint {
         datacenter: "dc1".to_owned(),
         pool: "default".to_owned(),
@@ -181,7 +205,9 @@ fn machine(number: u128) -> NodeFingerprint {
         cores: 4,
         memory_mb: 4_000,
         disk_mb: 10_000,
-        attributes: [("kernel.name".to_owned(), "linux".to_owned())].into(),
+        attributes: attributes
+            .map(|(name, value)| (name.to_owned(), value.to_owned()))
+            .into(),
         meta: [("rack".to_owned(), format!("r{}", number % 2))].into(),
         drivers: [("docker".to_owned(), healthy)].into(),
         ..NodeFingerprint::default()

@@ -4,11 +4,17 @@ use core::net::Ipv4Addr;
 
 use super::*;
 
-/// Returns a machine that can make TUN devices, and has these routes.
-pub(super) fn tun_machine(number: u128, routes: &str) -> NodeFingerprint {
+fn machine_with_routes(number: u128, routes: &str) -> NodeFingerprint {
     let mut machine = machine(number);
-    let attributes = [(NodeFingerprint::TUN, "true"), (NodeFingerprint::ROUTES, routes)];
-    (machine.attributes).extend(attributes.map(|(name, value)| (name.to_owned(), value.to_owned())));
+    machine
+        .attributes
+        .insert(NodeFingerprint::ROUTES.to_owned(), routes.to_owned());
+    machine
+}
+
+pub(super) fn machine_without_tun(number: u128) -> NodeFingerprint {
+    let mut machine = machine(number);
+    machine.attributes.remove(NodeFingerprint::TUN);
     machine
 }
 
@@ -84,20 +90,6 @@ pub(super) fn serving(allocation: &Allocation, ready: bool) -> AllocationState {
 }
 
 impl SchedulerBench {
-    pub(super) fn with_network(nodes: u128) -> Self {
-        let mut bench = Self::new(0);
-        for number in 1..=nodes {
-            bench.send(join(number, tun_machine(number, "")));
-        }
-        bench.enable_network();
-        bench
-    }
-
-    fn enable_network(&mut self) {
-        self.send(WorkCommand::Volume(VolumeCommand::Enable));
-        self.send(WorkCommand::Network(NetworkCommand::Enable));
-    }
-
     fn serve_all(&mut self) {
         for allocation in self.live() {
             self.report(&allocation, serving(&allocation, true));
@@ -135,7 +127,7 @@ fn plain(name: &str, count: u32) -> Value {
 
 #[test]
 fn the_name_of_a_service_leads_to_its_healthy_replicas_or_else_to_those_that_run() {
-    let mut bench = SchedulerBench::with_network(2);
+    let mut bench = SchedulerBench::new(2);
     let web = small_group("web", 2, &json!({"Meta": {META_ALIASES: "Front"}}));
     bench.send(compose("default", "shop", &[web, plain("db", 1)]));
     let reached = |bench: &SchedulerBench, name: &str| bench.reached("shop.db[0]", name).unwrap();
@@ -173,7 +165,7 @@ fn the_name_of_a_service_leads_to_its_healthy_replicas_or_else_to_those_that_run
 
 #[test]
 fn names_end_at_networks_and_namespaces_and_the_own_project_wins() {
-    let mut bench = SchedulerBench::with_network(1);
+    let mut bench = SchedulerBench::new(1);
     let on = |name: &str, networks: &[&str]| small_group(name, 1, &joining(networks));
     bench.send(compose(
         "default",
@@ -197,7 +189,7 @@ fn names_end_at_networks_and_namespaces_and_the_own_project_wins() {
 
 #[test]
 fn replicas_keep_their_names_while_an_update_of_their_networks_waits() {
-    let mut bench = SchedulerBench::with_network(1);
+    let mut bench = SchedulerBench::new(1);
     bench.send(compose("default", "shop", &[plain("web", 1), plain("db", 1)]));
     bench.serve_all();
     let nowhere = json!({"Constraints": [{"LTarget": "${meta.rack}", "Operand": "=", "RTarget": "none"}]});
@@ -213,7 +205,7 @@ fn replicas_keep_their_names_while_an_update_of_their_networks_waits() {
 
 #[test]
 fn a_service_selects_ready_pods_whether_it_comes_before_or_after_them() {
-    let mut bench = SchedulerBench::with_network(1);
+    let mut bench = SchedulerBench::new(1);
     bench.send(put(pod_service("default", "web", None)));
     bench.send(pods("default", "web", 2, "web"));
     bench.send(pods("default", "db", 2, "db"));
@@ -242,7 +234,7 @@ fn a_service_selects_ready_pods_whether_it_comes_before_or_after_them() {
 
 #[test]
 fn a_node_port_belongs_to_one_service_and_to_no_allocation() {
-    let mut bench = SchedulerBench::with_network(1);
+    let mut bench = SchedulerBench::new(1);
     let with_port =
         |number: u16| json!({"group": {"Networks": [{"ReservedPorts": [{"Label": "p", "Value": number}]}]}});
     bench.send(run("first", 1, &with_port(32_767)));
@@ -265,24 +257,13 @@ fn a_node_port_belongs_to_one_service_and_to_no_allocation() {
 
 #[test]
 fn the_upgrade_replaces_nothing_and_old_allocations_stay_behind_their_names() {
-    let mut bench = SchedulerBench::new(0);
-    bench.send(join(1, tun_machine(1, "")));
-    bench.send(compose("default", "shop", &[plain("db", 1)]));
-    let old_pod = small_group(
-        "old",
-        1,
-        &json!({"Meta": {META_ORDERED_INIT: "true"}, "Networks": [{"Mode": "bridge"}]}),
-    );
-    bench.send(WorkCommand::Register(JobRegistration {
-        resource: Some(JobResource::default()),
-        ..registration(job_json("old", 0, &json!({"TaskGroups": [old_pod]})))
-    }));
-    bench.serve_all();
-    assert!(bench.try_send(pods("default", "web", 1, "web")).is_err());
-    assert!(!bench.stored.keys().any(|key| b"klw".contains(&key[0])));
-    let before = bench.allocations();
-    bench.enable_network();
-    assert_eq!(bench.allocations(), before);
+    // One node runs the service `db` of the project `shop`, and the Pod `old`.
+    let mut bench = SchedulerBench::of_old_records(include_str!("../../testdata/0.7.0/network.txt"));
+    let before = bench.loaded();
+    bench.change_leader();
+    bench.send(join(1, machine(1)));
+    assert_eq!(bench.live().len(), 2);
+    assert!(bench.state.all::<Allocation>().eq(before.all::<Allocation>()));
 
     bench.send(compose("default", "shop", &[plain("db", 1), plain("web", 1)]));
     assert_eq!(bench.named("shop.db[0]").address, None);
@@ -301,9 +282,23 @@ fn the_upgrade_replaces_nothing_and_old_allocations_stay_behind_their_names() {
     assert_eq!(bench.reached("web.web[0]", "old").unwrap(), "old.old[0]");
 }
 
+/// Its leader never enables the network.
+#[test]
+fn a_cluster_that_serves_the_kubernetes_api_leases_no_address() {
+    let mut bench = SchedulerBench::empty();
+    bench.state = bench.loaded();
+    bench.send(WorkCommand::Volume(VolumeCommand::Enable));
+    bench.send(join(1, machine(1)));
+    for command in [set_range("10.50.0.0/16"), put(pod_service("default", "web", None))] {
+        assert!(matches!(bench.try_send(command), Err(WorkRefused::Invalid(_))));
+    }
+    assert_eq!((bench.state.network_range(), bench.state.addresses_in_use()), (None, 0));
+    assert_eq!(NetworkView::of_cluster(&bench.state), NetworkView::default());
+}
+
 #[test]
 fn only_shared_networks_on_suitable_machines_get_addresses() {
-    let mut bench = SchedulerBench::with_network(1);
+    let mut bench = SchedulerBench::new(1);
     let on_host = json!({"Tasks": [{"Name": "t", "Driver": "docker", "Config": {"network_mode": "host"}}]});
     bench.send(compose(
         "default",
@@ -313,8 +308,8 @@ fn only_shared_networks_on_suitable_machines_get_addresses() {
     bench.send(run("plain", 1, &json!({})));
     let bridge = json!({"group": {"Networks": [{"Mode": "bridge"}], "Services": [{"Name": "cache"}]}});
     bench.send(run("bridge", 1, &bridge));
-    bench.send(join(2, machine(2)));
-    bench.send(join(3, tun_machine(3, "10.0.0.0/8")));
+    bench.send(join(2, machine_without_tun(2)));
+    bench.send(join(3, machine_with_routes(3, "10.0.0.0/8")));
     bench.send(compose(
         "default",
         "all",
@@ -332,10 +327,10 @@ fn only_shared_networks_on_suitable_machines_get_addresses() {
 
 #[test]
 fn the_range_avoids_routes_and_changes_only_while_no_allocation_uses_it() {
-    let mut bench = SchedulerBench::with_network(1);
+    let mut bench = SchedulerBench::new(1);
     let range = |bench: &SchedulerBench| bench.state.network_range().unwrap().to_string();
     assert_eq!(range(&bench), "10.197.0.0/16");
-    bench.send(join(2, tun_machine(2, "10.0.0.0/8,192.168.1.0/24")));
+    bench.send(join(2, machine_with_routes(2, "10.0.0.0/8,192.168.1.0/24")));
     assert_eq!(range(&bench), "198.19.0.0/16");
     let refusal = bench.try_send(set_range("192.168.0.0/16")).unwrap_err().to_string();
     assert!(refusal.contains("192.168.1.0/24 on the node n2"), "{refusal}");
@@ -352,7 +347,7 @@ fn the_range_avoids_routes_and_changes_only_while_no_allocation_uses_it() {
 
 #[test]
 fn an_exhausted_range_makes_new_replicas_wait_until_an_address_has_rested() {
-    let mut bench = SchedulerBench::with_network(1);
+    let mut bench = SchedulerBench::new(1);
     bench.send(set_range("10.50.0.0/29"));
     bench.send(compose("default", "first", &[plain("web", 4)]));
     bench.send(compose("default", "second", &[plain("web", 1)]));
@@ -370,7 +365,7 @@ fn an_exhausted_range_makes_new_replicas_wait_until_an_address_has_rested() {
 
 #[test]
 fn a_service_gets_its_address_back_and_an_allocation_gets_a_new_one() {
-    let mut bench = SchedulerBench::with_network(1);
+    let mut bench = SchedulerBench::new(1);
     let mut addresses = Vec::new();
     for _ in 0..2 {
         bench.send(compose("default", "shop", &[plain("web", 1)]));
@@ -388,7 +383,7 @@ fn a_service_gets_its_address_back_and_an_allocation_gets_a_new_one() {
 
 #[test]
 fn the_stored_and_the_sent_form_are_pinned() {
-    let mut bench = SchedulerBench::with_network(1);
+    let mut bench = SchedulerBench::new(1);
     bench.send(put(pod_service("default", "web", Some(0))));
     bench.send(pods("default", "web", 1, "web"));
     bench.serve_all();

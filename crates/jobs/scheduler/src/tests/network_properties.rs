@@ -3,7 +3,7 @@
 use core::net::Ipv4Addr;
 use std::collections::BTreeSet;
 
-use super::network::{compose, joining, pod_service, pods, put, serving, set_range, small_group, tun_machine};
+use super::network::{compose, joining, machine_without_tun, pod_service, pods, put, serving, set_range, small_group};
 use super::*;
 
 const NODES: u128 = 4;
@@ -33,16 +33,16 @@ fn registration_of(number: u128) -> WorkCommand {
         name: format!("n{number}"),
         trusted: WorkId(number) != UNTRUSTED,
         fingerprint: if number == NODES {
-            machine(number)
+            machine_without_tun(number)
         } else {
-            tun_machine(number, "")
+            machine(number)
         },
     }
 }
 
 impl NetworkHistory {
     fn new(seed: u64) -> Self {
-        let mut bench = SchedulerBench::with_network(0);
+        let mut bench = SchedulerBench::new(0);
         (1..=NODES).for_each(|number| drop(bench.send(registration_of(number))));
         bench.send(set_range(["10.50.0.0/28", "10.50.0.0/24"][seed as usize % 2]));
         Self {
@@ -252,7 +252,7 @@ struct LargeNetwork {
 
 impl LargeNetwork {
     fn new(allocations: u32, is_trusted: bool) -> Self {
-        let mut bench = SchedulerBench::with_network(3);
+        let mut bench = SchedulerBench::new(3);
         for number in 0..allocations / 10 {
             let groups = ["web", "db"].map(|name| small_group(name, 5, &json!({})));
             bench.send(compose("default", &format!("p{number}"), &groups));

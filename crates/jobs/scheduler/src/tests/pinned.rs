@@ -73,6 +73,6 @@ fn the_stored_form_of_each_record_is_pinned() {
             *known = line;
         }
     }
-    assert_eq!(longest.len(), 10);
+    assert_eq!(longest.len(), 12);
     assert_snapshot("stored_records", &longest.into_values().collect::<String>());
 }

@@ -104,15 +104,11 @@ fn a_launch_replaces_the_one_before_and_all_are_deleted_with_their_resource() {
 }
 
 #[test]
-fn a_node_has_to_match_one_term_and_only_an_upgraded_cluster_takes_terms() {
+fn a_node_has_to_match_one_term() {
     let mut bench = SchedulerBench::new(4);
     let terms = "${meta.rack} = r1 && ${node.unique.name} != n1 || ${node.unique.name} = n2 && ${meta.gpu} is_not_set";
     let constraints = json!([{"LTarget": "node", "Operand": MATCHES_OPERATOR, "RTarget": terms}]);
-    let job = run("a", 1, &json!({"Type": "system", "Constraints": constraints}));
-    let early = bench.try_send(job.clone()).unwrap_err().to_string();
-    assert!(early.contains("upgrade finish"), "{early}");
-    bench.send(WorkCommand::Volume(VolumeCommand::Enable));
-    bench.send(job);
+    bench.send(run("a", 1, &json!({"Type": "system", "Constraints": constraints})));
     let mut nodes: Vec<WorkId> = bench.live().iter().map(|one| one.node).collect();
     nodes.sort();
     assert_eq!(nodes, [WorkId(2), WorkId(3)]);

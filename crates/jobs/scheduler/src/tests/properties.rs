@@ -4,14 +4,53 @@ use std::collections::BTreeSet;
 
 use proptest::prelude::*;
 
+use super::volumes::node;
 use super::*;
 use crate::memory::ResourceAmount;
+use crate::volumes::data_claims::{NAMED_VOLUME, volumes_of};
 
-const NODES: u64 = 4;
+const NODES: u128 = 4;
 
 /// Nodes 1 and 2 are one machine.
-fn shared_machine(number: u128) -> NodeFingerprint {
-    machine(number.max(2))
+fn join_in(number: u128, datacenter: &str) -> WorkCommand {
+    WorkCommand::RegisterNode {
+        node: node(number),
+        name: format!("n{number}"),
+        trusted: true,
+        fingerprint: NodeFingerprint {
+            datacenter: datacenter.to_owned(),
+            ..machine(number.max(2))
+        },
+    }
+}
+
+/// Returns the report of a node whose engine has its recorded volumes, and has created those of its allocations.
+fn engine_report(state: &WorkState, node: WorkId) -> WorkCommand {
+    let mut mounted = BTreeSet::new();
+    for allocation in state.allocations_of_node(node).filter(|one| one.is_live()) {
+        let job = &state.version_of(allocation).unwrap().job;
+        let entries = job
+            .group(&allocation.group)
+            .map(|group| volumes_of(group, allocation.index));
+        let names = entries
+            .iter()
+            .flatten()
+            .filter_map(|entry| entry.strip_prefix(NAMED_VOLUME));
+        mounted.extend(names.map(|name| MountedVolume {
+            allocation: allocation.id,
+            source: VolumeSource::Named(name.to_owned()),
+            engine_name: engine_volume_name(node, DEFAULT_NAMESPACE, name),
+        }));
+    }
+    let recorded = state.volumes_on_node(node).map(|volume| &volume.engine_name);
+    let present = recorded.chain(mounted.iter().map(|one| &one.engine_name));
+    let report = VolumeReport {
+        engine: "docker".to_owned(),
+        present: present.cloned().collect(),
+        mounted,
+        ..VolumeReport::default()
+    };
+    WorkCommand::Volume(VolumeCommand::Report { node, report })
 }
 
 fn random_job(dice: &mut SeededDice, id: &str) -> WorkCommand {
@@ -30,12 +69,17 @@ fn random_job(dice: &mut SeededDice, id: &str) -> WorkCommand {
     if dice.one_in(4) {
         changes["group"]["Networks"][0]["ReservedPorts"] = json!([{"Label": "http", "Value": 80}]);
     }
+    if dice.one_in(3) {
+        let source = ["shared", "own-${NOMAD_ALLOC_INDEX}"][dice.below(2) as usize];
+        changes["task"]["Config"] = json!({"mount": [{"type": "volume", "source": source, "target": "/data"}]});
+    }
     run(id, if id == "system" { 1 } else { dice.below(5) as u32 }, &changes)
 }
 
 fn random_step(bench: &mut SchedulerBench, dice: &mut SeededDice) {
     let id = ["a", "b", "batch", "system"][dice.below(4) as usize];
-    let node = WorkId(u128::from(1 + dice.below(NODES)));
+    let number = 1 + u128::from(dice.below(NODES as u64));
+    let node = node(number);
     let deployment = bench
         .state
         .active_deployment(&key(id))
@@ -54,24 +98,14 @@ fn random_step(bench: &mut SchedulerBench, dice: &mut SeededDice) {
         name: "s".to_owned(),
         ..ServiceInstance::default()
     }];
-    let command = match dice.below(24) {
+    let command = match dice.below(28) {
         0..=4 => random_job(dice, id),
         5 => stop(id, dice.one_in(2)),
         6 => node_status(
             node,
             [WorkNodeStatus::Down, WorkNodeStatus::Disconnected][dice.below(2) as usize],
         ),
-        7 | 8 => join(
-            node.0,
-            if dice.one_in(4) {
-                NodeFingerprint {
-                    datacenter: "dc2".to_owned(),
-                    ..shared_machine(node.0)
-                }
-            } else {
-                shared_machine(node.0)
-            },
-        ),
+        7 | 8 => join_in(number, if dice.one_in(4) { "dc2" } else { "dc1" }),
         9 => [
             WorkCommand::FenceNode(node),
             WorkCommand::PurgeNode(node),
@@ -109,6 +143,7 @@ fn random_step(bench: &mut SchedulerBench, dice: &mut SeededDice) {
         },
         19 => return bench.wait(dice.below(900) * SECOND),
         20 => return bench.change_leader(),
+        21..=24 => engine_report(&bench.state, node),
         _ => {
             bench.obey();
             return;
@@ -129,6 +164,7 @@ fn random_step(bench: &mut SchedulerBench, dice: &mut SeededDice) {
 fn check_safety(bench: &SchedulerBench) {
     let (mut ports, mut places, mut used) = (BTreeSet::new(), BTreeSet::new(), BTreeMap::new());
     let mut instances: BTreeMap<_, Vec<bool>> = BTreeMap::new();
+    let mut addresses = BTreeSet::new();
     for one in bench.allocations() {
         let instance = (one.name(), if one.job.name == "system" { one.node } else { WorkId(0) });
         if one.may_run() {
@@ -138,7 +174,15 @@ fn check_safety(bench: &SchedulerBench) {
             assert!(places.insert((instance, one.canary)), "{} runs twice", one.name());
             assert!(bench.state.version_of(&one).is_some());
         }
+        let leased = bench.state.address_of(&AddressOwner::Allocation(one.id));
+        assert_eq!(leased, one.address.filter(|_| !one.state.status.is_terminal()));
         if !one.state.status.is_terminal() {
+            let job = bench.state.version_of(&one).map(|version| &version.job);
+            assert!(leased.is_some() || !job.is_some_and(|job| job.is_from_compose()));
+            assert!(
+                leased.is_none_or(|address| addresses.insert(address)),
+                "an address is held twice"
+            );
             assert!(
                 one.ports
                     .iter()
@@ -191,18 +235,15 @@ fn check_reload(bench: &mut SchedulerBench) {
 
 fn history(seed: u64) -> SchedulerBench {
     let (mut bench, mut dice) = (SchedulerBench::new(0), SeededDice(seed));
-    for number in 1..=u128::from(NODES) {
-        bench.send(join(number, shared_machine(number)));
+    for number in 1..=NODES {
+        bench.send(join_in(number, "dc1"));
     }
     for step in 1..=50 {
         let before = bench.state.clone();
         random_step(&mut bench, &mut dice);
         check_safety(&bench);
         let reassigned = bench.state.reassigned_since(&before);
-        for node in (1..=u128::from(NODES))
-            .map(WorkId)
-            .filter(|node| !reassigned.contains(node))
-        {
+        for node in (1..=NODES).map(node).filter(|node| !reassigned.contains(node)) {
             assert_eq!(before.assignment(node), bench.state.assignment(node));
         }
         if step % 10 == 0 {
@@ -213,11 +254,11 @@ fn history(seed: u64) -> SchedulerBench {
 }
 
 fn check_convergence(mut bench: SchedulerBench) {
-    for number in 1..=u128::from(NODES) {
-        let _ = bench.try_send(WorkCommand::FenceNode(WorkId(number)));
-        bench.send(join(number, shared_machine(number)));
+    for number in 1..=NODES {
+        let _ = bench.try_send(WorkCommand::FenceNode(node(number)));
+        bench.send(join_in(number, "dc1"));
         bench.send(WorkCommand::Cordon {
-            node: WorkId(number),
+            node: node(number),
             cordoned: false,
         });
     }

@@ -3,7 +3,7 @@
 use super::*;
 
 fn large_job(count: u32, changes: &Value) -> Value {
-    let ports = json!({"group": {"Networks": [{"DynamicPorts": [{"Label": "http"}]}]}});
+    let ports = json!({"group": {"Networks": [{"Mode": "bridge", "DynamicPorts": [{"Label": "http"}]}]}});
     merged(merged(ports, changes), &json!({"group": {"Count": count}}))
 }
 

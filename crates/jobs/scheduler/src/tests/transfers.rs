@@ -42,7 +42,6 @@ impl TransferBench {
     /// Runs a service with the volume `data` on one of three nodes.
     fn new() -> Self {
         let mut bench = SchedulerBench::new(3);
-        bench.send(WorkCommand::Volume(VolumeCommand::Enable));
         bench.send(run("db", 1, &database()));
         bench.converge();
         let mut this = Self {
@@ -328,7 +327,6 @@ fn the_original_stays_if_the_new_copy_is_lost_before_its_deletion() {
 #[test]
 fn a_restore_deletes_no_copy_and_finds_a_volume_that_was_imported_after_its_snapshot() {
     let mut bench = SchedulerBench::new(1);
-    bench.send(WorkCommand::Volume(VolumeCommand::Enable));
     let volume = VolumeKey {
         namespace: DEFAULT_NAMESPACE.to_owned(),
         name: "data".to_owned(),

@@ -17,7 +17,7 @@ struct VolumeBench {
 }
 
 /// Node ids differ in their first digits, which the engine's names have.
-const fn node(number: u128) -> WorkId {
+pub(super) const fn node(number: u128) -> WorkId {
     WorkId(number << 96)
 }
 
@@ -79,8 +79,7 @@ fn delete(name: &str, number: u128) -> WorkCommand {
 }
 
 impl VolumeBench {
-    /// Makes a cluster below feature level 7.
-    fn before_upgrade(nodes: u128) -> Self {
+    fn new(nodes: u128) -> Self {
         let mut bench = SchedulerBench::new(0);
         for number in 1..=nodes {
             bench.send(join_as(number, &format!("n{number}"), true));
@@ -92,10 +91,21 @@ impl VolumeBench {
         }
     }
 
-    fn new(nodes: u128) -> Self {
-        let mut new = Self::before_upgrade(nodes);
-        new.run(WorkCommand::Volume(VolumeCommand::Enable));
-        new
+    /// Makes a cluster of the records and the engines that version 0.7.0 has left. In the project `shop`, `db` has run on n1
+    /// and runs on n2, and `web` has run on n3, which is down. The global service `agent` has the volume `buffer`.
+    fn upgraded() -> Self {
+        let mut bench = SchedulerBench::of_old_records(include_str!("../../testdata/0.7.0/volumes.txt"));
+        bench.change_leader();
+        let engine = |(number, name)| {
+            let names = ["buffer", name].map(|name| format!("{}default.{name}", engine_volume_prefix(node(number))));
+            (node(number), names.into())
+        };
+        let (of_image, photos) = ("xshop_db_t_0_5state--ef3e3aa80a6e7a29", "xshopphotos--a1990e083e03e45c");
+        Self {
+            bench,
+            engines: [(1, of_image), (2, of_image), (3, photos)].map(engine).into(),
+            text: String::new(),
+        }
     }
 
     fn sources(&self, allocation: &Allocation) -> Vec<VolumeSource> {
@@ -152,10 +162,8 @@ impl VolumeBench {
             is_cut: false,
             mounted,
         };
-        if self.bench.state.records_volumes() {
-            self.bench
-                .send(WorkCommand::Volume(VolumeCommand::Report { node, report }));
-        }
+        self.bench
+            .send(WorkCommand::Volume(VolumeCommand::Report { node, report }));
     }
 
     fn converge(&mut self) {
@@ -187,10 +195,14 @@ impl VolumeBench {
 
     /// Runs a command, and writes down where the work and the volumes are.
     fn step(&mut self, title: &str, command: WorkCommand) {
-        writeln!(self.text, "# {title}").unwrap();
-        if let Err(refusal) = self.bench.try_send(command) {
-            return writeln!(self.text, "refused: {refusal}").unwrap();
+        match self.bench.try_send(command) {
+            Ok(_) => self.show(title),
+            Err(refusal) => writeln!(self.text, "# {title}\nrefused: {refusal}").unwrap(),
         }
+    }
+
+    fn show(&mut self, title: &str) {
+        writeln!(self.text, "# {title}").unwrap();
         self.converge();
         let (state, text) = (&self.bench.state, &mut self.text);
         for one in self.bench.live() {
@@ -297,25 +309,61 @@ fn replicas_have_their_own_volumes_of_an_image_and_no_canary_runs_beside_one() {
 
 #[test]
 fn volumes_from_before_the_upgrade_are_found_and_those_of_images_bind_from_the_next_submission() {
-    let mut story = VolumeBench::before_upgrade(3);
-    let shop = |place| compose(&[service("db", &[], place), service("web", &["shop.photos"], "n3")]);
-    story.run(shop("n1"));
-    story.run(shop("n2"));
-    story.run(shop(""));
-    story.run(compose_as("logs", "system", &[service("agent", &["buffer"], "")]));
-    assert_eq!(story.bench.state.all::<VolumeRecord>().len(), 0);
-    story.run(node_status(node(3), WorkNodeStatus::Down));
-    story.step(
-        "upgrade finish, while n3 is down",
-        WorkCommand::Volume(VolumeCommand::Enable),
-    );
+    let mut story = VolumeBench::upgraded();
+    let shop = || compose(&[service("db", &[], ""), service("web", &["shop.photos"], "n3")]);
+    story.show("upgraded, while n3 is down");
     story.run(join_as(3, "n3", true));
-    story.run(shop(""));
+    story.run(shop());
     story.run(stop("shop", true));
     story.run(node_status(node(2), WorkNodeStatus::Down));
-    story.step("applied, purged and applied again, while n2 is down", shop(""));
+    story.step("applied, purged and applied again, while n2 is down", shop());
     story.step("n2 is back", join_as(2, "n2", true));
     assert_snapshot("volumes_found", &story.text);
+}
+
+#[test]
+fn after_a_snapshot_without_records_a_volume_that_has_moved_is_missing_until_it_is_adopted() {
+    let mut story = VolumeBench::upgraded();
+    story.bench.send(WorkCommand::Volume(VolumeCommand::CancelDeletions));
+    // The engines have this name only with a digest.
+    let name = "shop.photos";
+    let moved = format!(
+        "{}copy-1.default.{}",
+        engine_volume_prefix(node(1)),
+        engine_name_part(name)
+    );
+    let former = engine_volume_name(node(3), DEFAULT_NAMESPACE, name);
+    assert!(story.engines.get_mut(&node(3)).unwrap().remove(&former));
+    story.engines.get_mut(&node(1)).unwrap().insert(moved.clone());
+    story.bench.send(stop("shop", false));
+    story.run(join_as(3, "n3", true));
+    let records = |story: &VolumeBench| {
+        let records = story.bench.state.volumes_named(DEFAULT_NAMESPACE, name);
+        Vec::from_iter(records.map(|one| (one.engine_name.clone(), one.missing)))
+    };
+    assert_eq!(records(&story), [(former, true)]);
+    story.run(adopt(name, "n1", None));
+    story.run(compose(&[service("web", &[name], "")]));
+    assert_eq!(records(&story), [(moved, false)]);
+    assert_eq!(story.places().last().unwrap(), "n1");
+}
+
+#[test]
+fn claims_that_do_not_fit_into_one_commit_get_their_records_from_the_next() {
+    let (mut bench, count) = (SchedulerBench::empty(), limits::VOLUMES_PER_NODE_MAX + 1);
+    for index in 0..count as u32 {
+        let (job, group) = (key("db"), "g".to_owned());
+        bench.state.put(DataClaim {
+            key: DataClaimKey { job, group, index },
+            volumes: vec![format!("volume:data-{index}")],
+            ..DataClaim::default()
+        });
+    }
+    for expected in [(count - 1, false), (count, true)] {
+        bench.send(WorkCommand::Volume(VolumeCommand::Enable));
+        let state = &bench.state;
+        assert_eq!((state.all::<VolumeRecord>().len(), state.records_volumes()), expected);
+    }
 }
 
 #[test]

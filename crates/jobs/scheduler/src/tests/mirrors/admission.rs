@@ -91,12 +91,6 @@ fn too_many_volumes_are_refused_before_any_of_them_is_examined() {
 }
 
 #[test]
-fn a_mirrored_volume_needs_a_finished_upgrade() {
-    let refusal = SchedulerBench::new(2).try_send(compose(&[database()])).unwrap_err();
-    assert!(refusal.to_string().contains("upgrade finish"), "{refusal}");
-}
-
-#[test]
 fn a_mirror_that_lowers_availability_gets_a_warning() {
     let cluster = MirrorBench::new(3);
     let warnings = |group: Value, voters: u128| {

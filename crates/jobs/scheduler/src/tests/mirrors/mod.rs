@@ -70,7 +70,6 @@ fn command(command: MirrorCommand) -> WorkCommand {
 impl MirrorBench {
     fn new(nodes: u128) -> Self {
         let mut bench = SchedulerBench::new(0);
-        bench.send(WorkCommand::Volume(VolumeCommand::Enable));
         for number in 1..=nodes {
             bench.send(join(number, capable(number)));
         }
