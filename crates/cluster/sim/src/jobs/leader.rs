@@ -17,7 +17,7 @@ use revoada_liveness::{
     TakenWorkStorage, WorkStorage, answer_heartbeat,
 };
 use revoada_mesh::runtime::{Runtime, elapsed};
-use revoada_scheduler::{NodeAssignment, VolumeCommand, WorkCommand, WorkId, WorkState};
+use revoada_scheduler::{NetworkCommand, NodeAssignment, VolumeCommand, WorkCommand, WorkId, WorkState};
 
 use super::{JobsNode, place_of, work_id};
 use crate::cluster::name_of;
@@ -181,10 +181,10 @@ impl SimTerm {
         }
     }
 
-    /// Starts the probes that are due, and returns the commands that are.
+    /// Starts the probes that are due, and returns the commands that are. The migrations come first.
     fn own_commands(&self, state: &WorkState) -> Vec<WorkCommand> {
         let mut monitor = self.monitor.lock();
-        let (mut orders, limit) = (monitor.check(state, self.now()), monitor.timing(state).probe_limit());
+        let (orders, limit) = (monitor.check(state, self.now()), monitor.timing(state).probe_limit());
         for target in orders.probes {
             let (node, inputs) = (self.node.clone(), self.inputs.clone());
             let place = place_of(&node.cluster, target).expect("only machines of the cluster register");
@@ -193,10 +193,15 @@ impl SimTerm {
                 drop(inputs.unbounded_send(TermInput::Probed(target, answer)));
             });
         }
+        let mut commands = Vec::new();
         if !state.records_volumes() {
-            orders.commands.push(WorkCommand::Volume(VolumeCommand::Enable));
+            commands.push(WorkCommand::Volume(VolumeCommand::Enable));
         }
-        orders.commands
+        if state.network_range().is_none() {
+            commands.push(WorkCommand::Network(NetworkCommand::Enable));
+        }
+        commands.extend(orders.commands);
+        commands
     }
 
     fn judge(&self, state: &WorkState, node: WorkId, answer: MachineAnswer) -> Option<WorkCommand> {

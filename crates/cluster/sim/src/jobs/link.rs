@@ -166,6 +166,7 @@ fn fingerprint() -> NodeFingerprint {
         cpu_mhz: 100_000,
         memory_mb: 100_000,
         disk_mb: 100_000,
+        attributes: [(NodeFingerprint::TUN.to_owned(), "true".to_owned())].into(),
         drivers: [("docker".to_owned(), driver)].into(),
         volumes: [(HOST_VOLUME.to_owned(), volume)].into(),
         ..NodeFingerprint::default()

@@ -83,7 +83,7 @@ impl SimJob {
             "Name": "group",
             "Count": self.counts.map_or(1, |(lowest, highest)| chance.between(lowest, highest)),
             "Tasks": [{"Name": TASK, "Driver": "docker", "Config": {"image": format!("image:{}", chance.below(3))}}],
-            "Networks": [{"DynamicPorts": [{"Label": "http"}]}],
+            "Networks": [{"Mode": "bridge", "DynamicPorts": [{"Label": "http"}]}],
             // No deployment fails, so each job has to reach its newest version.
             "Update": {"MaxParallel": 2, "Stagger": SECOND_NS, "ProgressDeadline": 86_400 * SECOND_NS},
             "ReschedulePolicy": {"Delay": 2 * SECOND_NS, "DelayFunction": "constant", "Unlimited": true},
