@@ -59,7 +59,7 @@ pub struct JobRecord {
     pub idempotency_token: String,
     /// The resource that it runs; none for a job that was submitted as such.
     pub resource: Option<JobResource>,
-    /// The volumes of its images keep its instances on their nodes: it was submitted since the cluster records volumes.
+    /// The volumes of its images keep its instances on their nodes: it was submitted by a version later than 0.7.0.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub binds_image_volumes: bool,
 }

@@ -377,7 +377,7 @@ impl WorkState {
         self.with_ids(self.deployments_by_job.get(job))
     }
 
-    /// Returns true if volumes have records, which they have from feature level 7.
+    /// Returns true once [`VolumeCommand::Enable`](crate::VolumeCommand::Enable) has recorded all claimed volumes.
     pub const fn records_volumes(&self) -> bool {
         self.counters.volumes
     }

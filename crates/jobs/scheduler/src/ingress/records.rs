@@ -1,4 +1,4 @@
-//! The records of the ingress, which exist from feature level 7.
+//! The records of the ingress.
 //!
 //! Routes are not stored. They are derived from the newest version of each job and from the stored Ingresses, so a
 //! [`RouteRecord`] holds only what cannot be derived: who asked first, and what a user with host access has asked for.

@@ -240,9 +240,7 @@ impl WorkState {
 
     /// Brings the routes of a job up to date with its newest version.
     pub(crate) fn follow_routes(&mut self, job: &NamespacedName) {
-        if self.records_volumes() {
-            self.write_routes(self.route_record(route_owner(OwnerKind::Job, job)));
-        }
+        self.write_routes(self.route_record(route_owner(OwnerKind::Job, job)));
     }
 
     /// Checks the routes of a job that a user has just submitted, and records what that user may ask for.
@@ -315,10 +313,6 @@ impl WorkState {
     }
 
     pub(crate) fn run_ingress_command(&mut self, command: IngressCommand) -> Result<(), WorkRefused> {
-        if !self.records_volumes() {
-            let reason = "the cluster has an ingress only after `revoada upgrade finish`";
-            return Err(WorkRefused::Invalid(reason.to_owned()));
-        }
         match command {
             IngressCommand::Configure(settings) => return self.configure_ingress(settings),
             IngressCommand::PutIngress(key, ingress) => return self.put_ingress(&key, ingress),
@@ -373,7 +367,7 @@ impl WorkState {
             .into_iter()
             .for_each(|id| self.release_withdrawn(id));
         self.put(settings);
-        // Jobs from before feature level 7 have no records yet.
+        // Jobs that version 0.7.0 has stored have no records yet.
         for job in self.all::<JobRecord>().map(|job| job.key.clone()).collect::<Vec<_>>() {
             self.follow_routes(&job);
         }

@@ -212,16 +212,9 @@ impl WorkState {
             }
         }
         check_size(&job)?;
-        if let Some(part) = job.part_unknown_before_0_8().filter(|_| !self.records_volumes()) {
-            return Err(WorkRefused::Invalid(format!(
-                "job {:?} has {part}, which older nodes cannot run; run `revoada upgrade finish` first",
-                job.id
-            )));
-        }
         self.admit_mirrors(&job)?;
-        let binds_image_volumes = self.records_volumes()
-            && job.kind == JobType::Service
-            && job.task_groups.iter().any(|group| keeps_image_volumes(&job, group));
+        let binds_image_volumes =
+            job.kind == JobType::Service && job.task_groups.iter().any(|group| keeps_image_volumes(&job, group));
         let is_changed = self.submit_if_changed(JobVersion {
             job: job.clone(),
             author,

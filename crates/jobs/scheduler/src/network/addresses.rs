@@ -255,7 +255,8 @@ impl WorkState {
     }
 
     pub(crate) fn require_network(&self) -> Result<ContainerRange, WorkRefused> {
-        let why = "containers get addresses only after `revoada upgrade finish`";
+        let why =
+            "this cluster gives containers no addresses, because it serves the Kubernetes API: use its Pod network";
         self.network_range().ok_or_else(|| WorkRefused::Invalid(why.to_owned()))
     }
 
@@ -306,9 +307,6 @@ impl JobPass<'_> {
     /// Gives each group with names an address, and releases those of former groups. Allocations come first: the name of a
     /// service without an address leads to its replicas directly.
     pub fn update_service_addresses(&mut self) {
-        if self.state.network_range().is_none() {
-            return;
-        }
         let services = self.state.services_of_job(&self.key).into_iter();
         let wanted: BTreeSet<AddressOwner> = services.map(|service| AddressOwner::Service(service.key)).collect();
         let first = AddressOwner::Service(ServiceKey::of_group(&self.key, ""));

@@ -277,8 +277,8 @@ impl<'a> NetworkReader<'a> {
 }
 
 impl NetworkView {
-    /// Returns the network of an allocation that runs a version of a job; none if it takes no part, or before feature
-    /// level 7. The allocation may lack an address, and need not be in the view. The cost follows the size of its networks.
+    /// Returns the network of an allocation that runs a version of a job; none if it takes no part, or the view has no
+    /// range. The allocation may lack an address, and need not be in the view. The cost follows the size of its networks.
     pub fn allocation_network(&self, allocation: &Allocation, job: &JobSpec) -> Option<AllocationNetwork> {
         let (range, networks) = (self.range()?, job.networks_of(job.group(&allocation.group)?));
         if networks.is_empty() {

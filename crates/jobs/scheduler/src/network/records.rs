@@ -1,4 +1,4 @@
-//! The stored records of the network, and the commands that change them. They exist from feature level 7.
+//! The stored records of the network, and the commands that change them.
 
 use core::net::Ipv4Addr;
 
@@ -146,7 +146,7 @@ impl PodServicePort {
 /// A change of the network's records.
 #[derive(Debug, Clone)]
 pub enum NetworkCommand {
-    /// Starts to assign addresses. The leader gives it once the cluster has feature level 7.
+    /// Chooses a range, unless there is one. A leader that runs jobs sends it before it schedules anything.
     Enable,
     /// Sets the range. It is refused while an allocation has an address, and if a machine has a route into the range.
     SetRange(ContainerRange),
@@ -164,7 +164,8 @@ pub enum NetworkCommand {
 }
 
 impl WorkState {
-    /// Returns the range of the addresses; none before feature level 7.
+    /// Returns the range of the addresses; none in a cluster that serves the Kubernetes API, and before
+    /// [`NetworkCommand::Enable`].
     pub fn network_range(&self) -> Option<ContainerRange> {
         self.get::<NetworkSettings>(&()).map(|settings| settings.range)
     }

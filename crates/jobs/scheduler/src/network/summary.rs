@@ -85,7 +85,7 @@ impl WorkState {
         conflicts.collect()
     }
 
-    /// Summarizes the network, with the namespaces for which `is_shown` holds; none before feature level 7.
+    /// Summarizes the network, with the namespaces for which `is_shown` holds; none if the cluster has no range.
     pub fn network_summary(&self, is_shown: &dyn Fn(&str) -> bool) -> Option<NetworkSummary> {
         let (range, view) = (self.network_range()?, NetworkView::of_cluster(self));
         let services = view.services().filter(|service| is_shown(&service.key.namespace));

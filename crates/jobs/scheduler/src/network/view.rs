@@ -38,7 +38,7 @@ pub struct NetworkEndpoint {
     pub node: WorkId,
     /// Its job.
     pub job: NamespacedName,
-    /// Its address; none if it is from before feature level 7, or its machine takes no addresses.
+    /// Its address; none if version 0.7.0 has placed it, or its machine takes no addresses.
     pub address: Option<Ipv4Addr>,
     /// The names of its networks, in its job's namespace.
     pub networks: Vec<String>,
@@ -170,7 +170,7 @@ fn differences<'a, K: Ord, V: PartialEq>(
 }
 
 impl NetworkView {
-    /// Returns the range of all addresses; none before feature level 7, when the view is empty.
+    /// Returns the range of all addresses; none if the cluster has none, and then the view is empty.
     pub const fn range(&self) -> Option<ContainerRange> {
         self.range
     }

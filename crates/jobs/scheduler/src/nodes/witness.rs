@@ -10,10 +10,9 @@ impl WorkState {
         self.memory.witness.as_deref() == name && self.mismarked_nodes().next().is_none()
     }
 
-    /// Returns true if the node of this name is to be marked. Before feature level 7 none is, because an older leader would
-    /// drop the mark.
+    /// Returns true if the node of this name is to be marked.
     pub(crate) fn is_witness(&self, name: &str) -> bool {
-        self.records_volumes() && self.memory.witness.as_deref() == Some(name)
+        self.memory.witness.as_deref() == Some(name)
     }
 
     pub(crate) fn set_witness(&mut self, name: Option<String>) {

@@ -41,9 +41,9 @@ impl JobPass<'_> {
     }
 
     /// Returns the number of a global service's allocations that may be replaced, until one node has found the new version
-    /// healthy; then none. Agents before feature level 7 give no verdict on such allocations.
+    /// healthy; then none.
     pub fn trial_steps(&mut self, nodes: &[WorkId], instances: &BTreeMap<u128, GroupInstance>) -> Option<usize> {
-        if !self.version.job.is_from_compose() || !self.state.records_volumes() || self.is_proven(instances) {
+        if !self.version.job.is_from_compose() || self.is_proven(instances) {
             return None;
         }
         let is_on_trial = |instance: &GroupInstance| match (&instance.main, &instance.previous) {

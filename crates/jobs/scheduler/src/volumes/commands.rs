@@ -9,7 +9,7 @@ use revoada_core::timestamp::Timestamp;
 use super::data_claims::{ALLOCATION_INDEX, NAMED_VOLUME, data_patterns};
 use crate::placement::constraints::matches_pieces;
 use crate::{
-    Allocation, DEFAULT_NAMESPACE, DataClaim, DataClaimKey, JobSpec, JobType, MirrorCommand, NamespacedName, TaskGroup,
+    Allocation, DEFAULT_NAMESPACE, DataClaim, DataClaimKey, JobSpec, JobType, NamespacedName, TaskGroup,
     VolumeAdoption, VolumeCommand, VolumeKey, VolumeRecord, VolumeStatus, VolumeSummary, VolumeUser, WorkId, WorkNode,
     WorkRefused, WorkState, engine_name_part, keeps_image_volumes,
 };
@@ -249,12 +249,6 @@ impl WorkState {
     pub(crate) fn run_volume_command(&mut self, command: VolumeCommand) -> Result<(), WorkRefused> {
         match command {
             VolumeCommand::Enable => self.record_claimed_volumes(),
-            // A leader has to know the epoch also if the records begin later in its term.
-            VolumeCommand::Mirror(begin @ MirrorCommand::BeginTerm { .. }) => return self.run_mirror_command(begin),
-            _ if !self.records_volumes() => {
-                let message = "the cluster keeps records of volumes only after `revoada upgrade finish`";
-                return Err(WorkRefused::Invalid(message.to_owned()));
-            }
             VolumeCommand::Report { node, report } => self.report_volumes(node, report),
             VolumeCommand::Delete(key) => self.delete_volume(&key)?,
             VolumeCommand::CancelDeletions => {

@@ -136,7 +136,7 @@ impl GroupVolumes {
         index: u32,
         claimed: Option<DataPin>,
     ) -> Option<DataPin> {
-        if !state.records_volumes() || (!data.has_data && self.of_image.is_empty()) {
+        if !data.has_data && self.of_image.is_empty() {
             return claimed;
         }
         let key = DataClaimKey {

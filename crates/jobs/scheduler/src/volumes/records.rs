@@ -254,8 +254,8 @@ pub type VolumeSizes = BTreeMap<String, u64>;
 /// A change of the records of volumes.
 #[derive(Debug, Clone)]
 pub enum VolumeCommand {
-    /// Begins to keep records, with those of the volumes that jobs have claimed. Send it at feature level 7, until
-    /// [`WorkState::records_volumes`](crate::WorkState::records_volumes) is true.
+    /// Migrates a state without records of volumes: it records those that jobs have claimed, as many as fit into a commit. A
+    /// leader sends it before anything else, until [`WorkState::records_volumes`](crate::WorkState::records_volumes) is true.
     Enable,
     /// Compares the records of a node with its engine.
     Report {

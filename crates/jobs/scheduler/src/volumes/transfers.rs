@@ -377,10 +377,6 @@ impl WorkState {
         author: String,
         restored: Option<VolumeOwner>,
     ) -> Result<(), WorkRefused> {
-        if !self.records_volumes() {
-            let reason = "the cluster keeps records of volumes only after `revoada upgrade finish`";
-            return Err(WorkRefused::Invalid(reason.to_owned()));
-        }
         let record = self.get::<VolumeRecord>(volume).cloned();
         let transfer = VolumeTransfer {
             id: self.draw(),
