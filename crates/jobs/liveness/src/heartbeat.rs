@@ -20,10 +20,10 @@ pub struct Heartbeat {
     pub fingerprint: Option<NodeFingerprint>,
     /// The states of allocations.
     pub states: BTreeMap<WorkId, Arc<AllocationState>>,
-    /// Only for a leader that [takes them](HeartbeatAnswer::takes_volumes).
+    /// The volumes of the node's engine.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub volumes: Option<Arc<VolumeReport>>,
-    /// The copies of mirrored volumes, for such a leader too.
+    /// The copies of mirrored volumes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mirrors: Option<Arc<MirrorReport>>,
 }
@@ -44,7 +44,8 @@ pub struct HeartbeatAnswer {
     pub leased: Vec<WorkId>,
     /// The duration of their leases.
     pub hold_ms: u64,
-    /// The cluster keeps records of volumes.
+    /// The leader has taken the reports about volumes. Agents of version 0.8.0 send none until it is true, and a leader of that
+    /// version drops them until it has migrated its records.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub takes_volumes: bool,
     /// The number of mirrored volumes that lack copies in sync; none if there is none, and for an untrusted node.
@@ -133,7 +134,7 @@ pub async fn answer_heartbeat<L: HeartbeatLeader>(
         interval_ms: milliseconds(offer.interval.min(offer.timing.renew)),
         leased: Vec::new(),
         hold_ms: offer.timing.hold_ms(),
-        takes_volumes: leader.state().records_volumes(),
+        takes_volumes: true,
         degraded_mirrors: None,
         unmountable_mirrors: None,
     };
@@ -147,11 +148,11 @@ pub async fn answer_heartbeat<L: HeartbeatLeader>(
         answer.is_unstored |= !leader.store(command).await?;
     }
     // Before the rest, because the writes of a service may wait for a proposal in it.
-    if let Some(report) = mirrors.filter(|_| answer.takes_volumes && !answer.needs_fingerprint && sender.trusted) {
+    if let Some(report) = mirrors.filter(|_| !answer.needs_fingerprint && sender.trusted) {
         let command = VolumeCommand::Mirror(MirrorCommand::Report { node, report });
         answer.is_unstored |= !leader.store(WorkCommand::Volume(command)).await?;
     }
-    if let Some(report) = volumes.filter(|_| answer.takes_volumes && !answer.needs_fingerprint) {
+    if let Some(report) = volumes.filter(|_| !answer.needs_fingerprint) {
         let report = Arc::unwrap_or_clone(report);
         let command = WorkCommand::Volume(VolumeCommand::Report { node, report });
         answer.is_unstored |= !leader.store(command).await?;

@@ -27,7 +27,6 @@ pub struct AnsweringLeader {
 pub struct HeartbeatReporter {
     known: AcknowledgedReports,
     leader: Option<AnsweringLeader>,
-    takes_volumes: bool,
     /// The last heartbeat had no room for all states.
     is_cut: bool,
 }
@@ -50,30 +49,27 @@ impl HeartbeatReporter {
         volumes: Option<Arc<VolumeReport>>,
     ) -> Heartbeat {
         let (mut heartbeat, is_cut) = self.known.difference(fingerprint, states);
-        let report = volumes.filter(|_| self.takes_volumes);
-        self.known.volumes.take_if(|known| Some(&*known) != report.as_ref());
-        heartbeat.volumes = report.filter(|_| self.known.volumes.is_none());
+        self.known.volumes.take_if(|known| Some(&*known) != volumes.as_ref());
+        heartbeat.volumes = volumes.filter(|_| self.known.volumes.is_none());
         self.is_cut = is_cut;
         heartbeat
     }
 
     /// Adds the agent's copies of mirrored volumes to that heartbeat, unless the leader has them.
     pub fn add_mirrors(&mut self, heartbeat: &mut Heartbeat, mirrors: Option<Arc<MirrorReport>>) {
-        let report = mirrors.filter(|_| self.takes_volumes);
-        self.known.mirrors.take_if(|known| Some(&*known) != report.as_ref());
-        heartbeat.mirrors = report.filter(|_| self.known.mirrors.is_none());
+        self.known.mirrors.take_if(|known| Some(&*known) != mirrors.as_ref());
+        heartbeat.mirrors = mirrors.filter(|_| self.known.mirrors.is_none());
     }
 
-    /// Returns the volumes that the leader has stored; an empty report before the first, and none if it takes none.
+    /// Returns the volumes that the leader has stored; an empty report before the first, and none until a leader has answered.
     pub fn stored_volumes(&self) -> Option<Arc<VolumeReport>> {
-        (self.takes_volumes).then(|| self.known.volumes.clone().unwrap_or_default())
+        self.leader.map(|_| self.known.volumes.clone().unwrap_or_default())
     }
 
     /// Takes the answer of `node` to the last heartbeat. Returns the longest pause before the next one; none if the leader
     /// still lacks something.
     pub fn answered(&mut self, node: NodeId, heartbeat: Heartbeat, answer: &HeartbeatAnswer) -> Option<Duration> {
         let mut has_more = self.is_cut && !answer.is_unstored || answer.needs_fingerprint;
-        has_more |= std::mem::replace(&mut self.takes_volumes, answer.takes_volumes) != answer.takes_volumes;
         let leader = AnsweringLeader {
             node,
             epoch: answer.epoch,
@@ -130,14 +126,10 @@ impl AcknowledgedReports {
             (self.fingerprint, self.volumes, self.mirrors) = (None, None, None);
         } else if !answer.is_unstored {
             self.states.extend(heartbeat.states);
-            self.volumes = heartbeat
-                .volumes
-                .or(self.volumes.take())
-                .filter(|_| answer.takes_volumes);
-            self.mirrors = heartbeat
-                .mirrors
-                .or(self.mirrors.take())
-                .filter(|_| answer.takes_volumes);
+            if answer.takes_volumes {
+                self.volumes = heartbeat.volumes.or(self.volumes.take());
+                self.mirrors = heartbeat.mirrors.or(self.mirrors.take());
+            }
             self.fingerprint = heartbeat.fingerprint.or(self.fingerprint.take());
         }
     }
@@ -196,6 +188,21 @@ mod tests {
             let (heartbeat, _) = known.difference(&NodeFingerprint::default(), &states(1, description));
             assert_eq!(heartbeat.states.len(), sent, "step {step}");
             answer.inspect(|answer| known.acknowledge(heartbeat, answer));
+        }
+    }
+
+    #[test]
+    fn volumes_are_sent_from_the_first_heartbeat_until_a_leader_takes_them() {
+        let (mut reporter, report) = (HeartbeatReporter::default(), Arc::new(VolumeReport::default()));
+        for (takes_volumes, is_sent) in [(false, true), (true, true), (true, false)] {
+            let heartbeat =
+                reporter.next_heartbeat(&NodeFingerprint::default(), &BTreeMap::new(), Some(report.clone()));
+            assert_eq!(heartbeat.volumes.is_some(), is_sent);
+            let answer = HeartbeatAnswer {
+                takes_volumes,
+                ..HeartbeatAnswer::default()
+            };
+            reporter.known.acknowledge(heartbeat, &answer);
         }
     }
 

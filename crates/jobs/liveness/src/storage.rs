@@ -167,8 +167,9 @@ impl WorkStorage {
         let mut state = Self::load(view, seed)?;
         state.take_over(now_ns);
         if self.restored(view).is_some() {
-            // A state without records of volumes refuses all but `Enable`.
-            for command in after_restore.into_iter().chain([VolumeCommand::CancelDeletions]) {
+            // A snapshot of version 0.7.0 has no records of volumes, and the other commands change those.
+            let commands = [VolumeCommand::Enable].into_iter().chain(after_restore);
+            for command in commands.chain([VolumeCommand::CancelDeletions]) {
                 drop(state.execute(WorkCommand::Volume(command), now_ns));
             }
         }
