@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::evaluations::EvaluationCause;
 use super::pass::JobPass;
 use super::reschedule::history_after;
 use crate::memory::ResourceAmount;
@@ -526,6 +527,13 @@ impl JobPass<'_> {
         }
         if data.has_data {
             self.state.update_claim(&allocation);
+        }
+        if data.has_unrecorded_volume(self.state) {
+            // The place of that volume is known now, and the instances that wait for a former one follow it.
+            self.state.memory.mark_blocked();
+            if !self.waiting.is_empty() {
+                self.state.memory.mark(&self.key, EvaluationCause::QUEUED);
+            }
         }
         self.has_acted = true;
         allocation

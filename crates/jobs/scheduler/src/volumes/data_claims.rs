@@ -297,6 +297,12 @@ impl GroupData {
         }
     }
 
+    /// Returns true if one of the named volumes has no record on any node.
+    pub fn has_unrecorded_volume(&self, state: &WorkState) -> bool {
+        let mut names = self.named.iter().filter_map(|entry| entry.strip_prefix(NAMED_VOLUME));
+        names.any(|name| state.volumes_named(&self.owner.namespace, name).next().is_none())
+    }
+
     /// Returns the claim that an instance has to follow: its own, or else that of a group with the same named volume.
     pub fn pin(&mut self, state: &WorkState, group: &TaskGroup, index: u32) -> Option<DataPin> {
         if !self.has_data {
