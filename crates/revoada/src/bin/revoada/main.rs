@@ -19,11 +19,6 @@ mod node_client;
 mod output;
 mod polling;
 mod printable;
-#[expect(
-    unsafe_code,
-    reason = "the compiler cannot know that unmapped pages of a file return unchanged"
-)]
-mod startup_pages;
 mod terminal;
 
 use std::io::Write as _;

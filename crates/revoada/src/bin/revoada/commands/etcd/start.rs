@@ -151,11 +151,7 @@ pub async fn run(settings: &EtcdServerSettings, stop: &CancellationToken) -> Res
     };
     let (stopped, ()) = tokio::join!(
         async {
-            let stopped = node
-                .run(ends.clone(), |running| {
-                    crate::startup_pages::release_when_ready(&running)
-                })
-                .await;
+            let stopped = node.run(ends.clone(), drop).await;
             removed.cancel();
             stopped
         },

@@ -165,10 +165,7 @@ async fn serve(config: NodeConfig, launcher: &NodeLauncher) -> CommandOutcome {
         ended("this node could not start", &why)
     };
     let node = node::ClusterNode::prepare(options).map_err(|error| not_started(&error))?;
-    let outcome = node.run(stop, |running| {
-        crate::startup_pages::release_when_ready(&running);
-        tracing::info!("this node has started");
-    });
+    let outcome = node.run(stop, |_| tracing::info!("this node has started"));
     match outcome.await {
         NodeOutcome::Asked => launcher.finish(signalled.is_cancelled()),
         NodeOutcome::Removed => launcher.finish(true),
