@@ -6,6 +6,7 @@
 #![warn(clippy::unwrap_used)]
 
 pub mod access;
+pub mod cidr;
 pub mod cluster_file;
 pub mod declaration;
 pub mod error;

@@ -4,15 +4,13 @@ use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
 
+use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 /// A range of addresses. It is parsed from `ADDRESS/BITS`, or from one address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct IpRange {
-    address: IpAddr,
-    prefix_bits: u32,
-}
+pub struct IpRange(IpNet);
 
 /// A text is no range of addresses.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -22,12 +20,7 @@ pub struct InvalidIpRange(String);
 impl IpRange {
     /// Returns true if the address is in the range. `::ffff:192.0.2.1` counts as an IPv4 address.
     pub fn contains(&self, address: IpAddr) -> bool {
-        let common_bits = match (self.address, address.to_canonical()) {
-            (IpAddr::V4(own), IpAddr::V4(other)) => (own.to_bits() ^ other.to_bits()).leading_zeros(),
-            (IpAddr::V6(own), IpAddr::V6(other)) => (own.to_bits() ^ other.to_bits()).leading_zeros(),
-            _ => return false,
-        };
-        common_bits >= self.prefix_bits
+        self.0.contains(&address.to_canonical())
     }
 }
 
@@ -40,14 +33,12 @@ impl FromStr for IpRange {
     type Err = InvalidIpRange;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let invalid = || InvalidIpRange(text.to_owned());
-        let (address, bits) = text.split_once('/').map_or((text, None), |(a, bits)| (a, Some(bits)));
-        let address: IpAddr = address.parse().map_err(|_| invalid())?;
-        let bits_max = if address.is_ipv4() { 32 } else { 128 };
-        match bits.map_or(Ok(bits_max), str::parse) {
-            Ok(prefix_bits) if prefix_bits <= bits_max => Ok(Self { address, prefix_bits }),
-            _ => Err(invalid()),
-        }
+        // `IpNet`'s own parser refuses lengths such as `/008`, which stored routes may have.
+        let parse = || match text.split_once('/') {
+            Some((address, bits)) => IpNet::new(address.parse().ok()?, bits.parse().ok()?).ok(),
+            None => text.parse::<IpAddr>().ok().map(IpNet::from),
+        };
+        parse().map(Self).ok_or_else(|| InvalidIpRange(text.to_owned()))
     }
 }
 
@@ -67,7 +58,7 @@ impl From<IpRange> for String {
 
 impl fmt::Display for IpRange {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{}/{}", self.address, self.prefix_bits)
+        write!(formatter, "{}", self.0)
     }
 }
 
@@ -92,6 +83,17 @@ mod tests {
         }
         for text in ["", "10.0.0.0/33", "10.0.0/8", "::/129", "10.0.0.0/"] {
             assert!(text.parse::<IpRange>().is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_range_is_stored_with_its_whole_address_and_its_length() {
+        for (text, stored) in [
+            ("10.4.0.7/016", "10.4.0.7/16"),
+            ("10.4.0.7", "10.4.0.7/32"),
+            ("::1", "::1/128"),
+        ] {
+            assert_eq!(String::from(text.parse::<IpRange>().unwrap()), stored);
         }
     }
 }

@@ -5,67 +5,57 @@ use core::net::Ipv4Addr;
 use std::fmt;
 use std::str::FromStr;
 
+use ipnet::{IpNet, Ipv4Net};
+
+use crate::cidr::parse_cidr;
+
 /// The default IP range of Pods, as in the examples of Kubernetes.
-pub const PODS: AddressRange = AddressRange::new([10, 244, 0, 0], 16);
+pub const PODS: AddressRange = AddressRange(Ipv4Net::new_assert(Ipv4Addr::new(10, 244, 0, 0), 16));
 /// The default IP range of Services.
-pub const SERVICES: AddressRange = AddressRange::new([10, 96, 0, 0], 16);
+pub const SERVICES: AddressRange = AddressRange(Ipv4Net::new_assert(Ipv4Addr::new(10, 96, 0, 0), 16));
 
 /// A range of IPv4 addresses, such as `10.244.0.0/16` (RFC 4632 §3.1).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct AddressRange {
-    first: u32,
-    /// Length of the prefix in bits, at most 32.
-    bits: u8,
-}
+pub struct AddressRange(Ipv4Net);
 
 impl AddressRange {
-    const fn new(first: [u8; 4], bits: u8) -> Self {
-        Self {
-            first: u32::from_be_bytes(first),
-            bits,
-        }
-    }
-
     /// Returns the length of the prefix in bits.
     pub const fn bits(self) -> u8 {
-        self.bits
+        self.0.prefix_len()
     }
 
     /// Returns true if the range contains the address.
     pub fn contains(self, address: Ipv4Addr) -> bool {
-        self.overlaps(Self {
-            first: address.to_bits(),
-            bits: 32,
-        })
+        self.0.contains(&address)
     }
 
     /// Returns true if the ranges have an address in common.
     pub fn overlaps(self, other: Self) -> bool {
-        let common = self.bits.min(other.bits);
-        (self.first ^ other.first)
-            .checked_shr(32 - u32::from(common))
-            .unwrap_or_default()
-            == 0
+        self.0.contains(&other.0) || other.0.contains(&self.0)
     }
 
     /// Returns the address at this offset from the first one.
     pub const fn nth(self, number: u32) -> Ipv4Addr {
-        Ipv4Addr::from_bits(self.first.wrapping_add(number))
+        Ipv4Addr::from_bits(self.0.addr().to_bits().wrapping_add(number))
     }
 
     /// Returns the subrange with this number among those with a prefix of `bits` bits; none if there are fewer.
     pub fn part(self, number: u32, bits: u8) -> Option<Self> {
-        let more = bits.checked_sub(self.bits).filter(|_| bits <= 32)?;
-        (u64::from(number) < 1 << more).then(|| Self {
-            first: self.first + (u64::from(number) << (32 - bits)) as u32,
-            bits,
-        })
+        let more = bits.checked_sub(self.bits()).filter(|_| bits <= 32)?;
+        let first = self.nth((u64::from(number) << (32 - bits)) as u32);
+        (u64::from(number) < 1 << more).then(|| Self(Ipv4Net::new_assert(first, bits)))
+    }
+}
+
+impl From<AddressRange> for IpNet {
+    fn from(range: AddressRange) -> Self {
+        Self::V4(range.0)
     }
 }
 
 impl fmt::Display for AddressRange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", Ipv4Addr::from_bits(self.first), self.bits)
+        write!(f, "{}", self.0)
     }
 }
 
@@ -77,16 +67,11 @@ impl FromStr for AddressRange {
     type Err = NoAddressRange;
 
     fn from_str(text: &str) -> Result<Self, NoAddressRange> {
-        let (first, bits) = text.split_once('/').ok_or(NoAddressRange)?;
-        let first: Ipv4Addr = first.parse().map_err(|_| NoAddressRange)?;
-        let bits: u8 = bits.parse().map_err(|_| NoAddressRange)?;
-        let range = Self {
-            first: first.to_bits(),
-            bits,
-        };
-        // The bits of the first address after the prefix must be zero.
-        let begins = bits <= 32 && range.first.checked_shl(u32::from(bits)).unwrap_or_default() == 0;
-        begins.then_some(range).ok_or(NoAddressRange)
+        match parse_cidr(text) {
+            // The bits of the first address after the prefix must be zero.
+            Some(IpNet::V4(range)) if range == range.trunc() => Ok(Self(range)),
+            _ => Err(NoAddressRange),
+        }
     }
 }
 

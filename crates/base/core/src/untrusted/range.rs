@@ -4,15 +4,15 @@ use core::net::IpAddr;
 use std::fmt;
 use std::str::FromStr;
 
+use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
+
+use crate::cidr::parse_cidr;
 
 /// A range of IP addresses, such as `10.4.0.0/16`. An address alone is the range of that address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
-pub struct SourceRange {
-    address: IpAddr,
-    prefix_bits: u32,
-}
+pub struct SourceRange(IpNet);
 
 /// A string is not a range of addresses.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -22,12 +22,7 @@ pub struct InvalidSourceRange(String);
 impl SourceRange {
     /// Returns true if `address` is in the range. An IPv4 address that is mapped to IPv6 counts as IPv4.
     pub fn contains(&self, address: IpAddr) -> bool {
-        let same_bits = match (self.address, address.to_canonical()) {
-            (IpAddr::V4(own), IpAddr::V4(other)) => (own.to_bits() ^ other.to_bits()).leading_zeros(),
-            (IpAddr::V6(own), IpAddr::V6(other)) => (own.to_bits() ^ other.to_bits()).leading_zeros(),
-            _ => return false,
-        };
-        same_bits >= self.prefix_bits
+        self.0.contains(&address.to_canonical())
     }
 }
 
@@ -35,20 +30,14 @@ impl FromStr for SourceRange {
     type Err = InvalidSourceRange;
 
     fn from_str(text: &str) -> Result<Self, InvalidSourceRange> {
-        let invalid = || InvalidSourceRange(text.to_owned());
-        let (address, prefix) = text.split_once('/').map_or((text, None), |(ip, bits)| (ip, Some(bits)));
-        let address: IpAddr = address.parse().map_err(|_| invalid())?;
-        let bits = if address.is_ipv4() { 32 } else { 128 };
-        match prefix.map_or(Ok(bits), str::parse) {
-            Ok(prefix_bits) if prefix_bits <= bits => Ok(Self { address, prefix_bits }),
-            _ => Err(invalid()),
-        }
+        let range = parse_cidr(text).or_else(|| text.parse::<IpAddr>().ok().map(IpNet::from));
+        range.map(Self).ok_or_else(|| InvalidSourceRange(text.to_owned()))
     }
 }
 
 impl fmt::Display for SourceRange {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "{}/{}", self.address, self.prefix_bits)
+        write!(out, "{}", self.0)
     }
 }
 
@@ -92,6 +81,17 @@ mod tests {
         }
         for text in ["", "10.4/16", "10.0.0.0/33", "10.0.0.0/", "::/129", "rack4"] {
             assert!(text.parse::<SourceRange>().is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_range_is_stored_with_its_whole_address_and_its_length() {
+        for (text, stored) in [
+            ("10.4.0.7/16", "10.4.0.7/16"),
+            ("10.4.0.7", "10.4.0.7/32"),
+            ("::1", "::1/128"),
+        ] {
+            assert_eq!(String::from(text.parse::<SourceRange>().unwrap()), stored);
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use revoada_core::cidr::parse_cidr;
 use serde_json::Value;
 
 use super::values::{Computed, boolean, count, exact, integer, number, of_number, string, weight};
@@ -76,19 +77,16 @@ struct CidrPrefix {
 impl CidrPrefix {
     fn parse(value: &Value) -> Computed<Self> {
         let text = string(value)?;
-        let parsed = text.split_once('/').and_then(|(address, length)| {
-            let (address, bits, is_v4) = match address.parse().ok()? {
-                IpAddr::V4(address) => (u128::from(address.to_bits()), 32_u32, true),
-                IpAddr::V6(address) => (address.to_bits(), 128, false),
-            };
-            let host_bits = bits.checked_sub(length.parse().ok()?)?;
-            Some(Self {
-                first: address & !low_bits(host_bits),
-                host_bits,
-                is_v4,
-            })
-        });
-        parsed.ok_or_else(|| format!("invalid CIDR expression {text:?}"))
+        let network = parse_cidr(&text).ok_or_else(|| format!("invalid CIDR expression {text:?}"))?;
+        let (first, is_v4) = match network.network() {
+            IpAddr::V4(first) => (u128::from(first.to_bits()), true),
+            IpAddr::V6(first) => (first.to_bits(), false),
+        };
+        Ok(Self {
+            first,
+            host_bits: u32::from(network.max_prefix_len() - network.prefix_len()),
+            is_v4,
+        })
     }
 
     fn address(self, bits: u128) -> String {

@@ -1,7 +1,8 @@
 //! The middlewares that labels define.
 
-use core::net::IpAddr;
 use std::collections::BTreeMap;
+
+use ipnet::IpNet;
 
 use super::options::{LabelOptions, Unusable};
 use crate::host::parse_host;
@@ -72,10 +73,7 @@ pub(super) fn read(mut all: LabelOptions) -> Result<MiddlewareDefinition, Unusab
 
 fn is_range(text: &str) -> bool {
     let (address, bits) = text.split_once('/').unwrap_or((text, "0"));
-    let bits_max = address
-        .parse()
-        .map(|address: IpAddr| if address.is_ipv4() { 32 } else { 128 });
-    bits_max.is_ok_and(|most: u8| bits.parse().is_ok_and(|bits: u8| bits <= most))
+    matches!((address.parse(), bits.parse()), (Ok(address), Ok(bits)) if IpNet::new(address, bits).is_ok())
 }
 
 fn is_header_name(name: &str) -> bool {
