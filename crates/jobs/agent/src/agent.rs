@@ -120,7 +120,7 @@ impl NodeAgent {
         let assignment = watch::Sender::default();
         let containers = ContainerDrivers::new(Arc::clone(&settings));
         let volumes = NodeVolumes::new(&settings, &containers, pods, assignment.subscribe());
-        let network_hook = NetworkHook::new(&containers, assignment.subscribe(), network.subscribe());
+        let network_hook = NetworkHook::new(&containers, network.subscribe());
         let gateway = Arc::new(network_hook.gateway());
         let own_hooks: [Arc<dyn AllocationHook>; _] =
             [Arc::new(network_hook), Arc::new(VolumeHook(Arc::clone(&volumes)))];

@@ -564,7 +564,7 @@ pub(crate) async fn create(
 }
 
 /// Returns the folder with the agent's files about the containers of an allocation.
-pub(crate) fn allocation_files(of: &AllocationContext) -> PathBuf {
+fn allocation_files(of: &AllocationContext) -> PathBuf {
     of.runtime.join(CONTAINERS_FOLDER)
 }
 
@@ -574,7 +574,7 @@ pub(crate) fn task_files(task: &TaskContext) -> PathBuf {
 }
 
 /// Writes a file that only the node's user reads, and that is of no use after a restart of the machine.
-pub(crate) fn write_private(path: &Path, text: &str) -> io::Result<()> {
+fn write_private(path: &Path, text: &str) -> io::Result<()> {
     let folder = path.parent().unwrap_or(path);
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
     let mut options = std::fs::OpenOptions::new();

@@ -96,6 +96,16 @@ pub(crate) struct OneOffContainer {
     created_ns: u64,
 }
 
+impl OneOffContainer {
+    /// Keeps its way to the services of its networks.
+    pub async fn keep_network(&self) -> Infallible {
+        if let Some(network) = &self.network {
+            network.keep(&self.of, &watch::Sender::default()).await;
+        }
+        pending().await
+    }
+}
+
 /// A one-off task. Call [`Self::remove`] after [`Self::create`], whatever its result.
 pub(crate) struct OneOffTask<'a> {
     agent: &'a AgentShared,
@@ -105,7 +115,7 @@ pub(crate) struct OneOffTask<'a> {
     spec: TaskSpec,
     of: Arc<AllocationContext>,
     /// The job's variables and allocations.
-    assignment: watch::Sender<Arc<NodeAssignment>>,
+    assignment: Arc<NodeAssignment>,
 }
 
 impl<'a> OneOffTask<'a> {
@@ -150,7 +160,7 @@ impl<'a> OneOffTask<'a> {
             spec: spec.clone(),
             command,
             of,
-            assignment: watch::Sender::new(Arc::new(assignment)),
+            assignment: Arc::new(assignment),
         })
     }
 
@@ -177,7 +187,7 @@ impl<'a> OneOffTask<'a> {
         created.await?;
         let downloaded = Box::pin(artifacts::download(&described)).await;
         downloaded.map_err(|error| error.message)?;
-        let assignment = Arc::clone(&self.assignment.borrow());
+        let assignment = Arc::clone(&self.assignment);
         let rendered = task::blocking(move || {
             templates::render(&described, &assignment, &mut templates::TemplateHistory::default())
         });
@@ -199,7 +209,6 @@ impl<'a> OneOffTask<'a> {
         task.of = Arc::new(as_client(&self.of));
         let hooks = HookList(vec![Arc::new(NetworkHook::new(
             containers,
-            self.assignment.subscribe(),
             self.agent.network.subscribe(),
         ))]);
         let prepared = hooks.prepare(&task.of, progress).await;
@@ -244,24 +253,6 @@ impl<'a> OneOffTask<'a> {
             .await;
     }
 
-    /// Keeps the way to the job's groups. It follows their allocations while the node's own assignment has the job.
-    pub async fn keep_network(&self, container: &OneOffContainer) -> Infallible {
-        let following = async {
-            let (mut own, key) = (self.agent.assignment.subscribe(), &self.of.allocation.job);
-            while own.changed().await.is_ok() {
-                let newest = Arc::clone(&own.borrow());
-                if newest.jobs.iter().any(|version| version.job.key() == *key) {
-                    self.assignment.send_replace(newest);
-                }
-            }
-        };
-        if let Some(network) = &container.network {
-            let listening = watch::Sender::default();
-            tokio::join!(network.keep(&container.of, &listening), following);
-        }
-        pending().await
-    }
-
     /// Deletes its containers and its folders.
     pub async fn remove(&self) {
         self.agent.containers.release(&self.of).await;
@@ -279,11 +270,9 @@ impl Drop for OneOffTask<'_> {
     }
 }
 
-/// Returns an allocation that publishes no port and belongs to no group, so the name of its model's group leads to the
-/// running service.
+/// Returns the allocation without the ports and addresses of its model.
 fn as_client(of: &AllocationContext) -> AllocationContext {
     let mut group = of.group.clone();
-    group.name.clear();
     for spec in &mut group.tasks {
         spec.config
             .retain(|name, _| !EXCLUSIVE_OPTIONS.contains(&name.as_str()));

@@ -330,7 +330,7 @@ fn network_flags(task: &TaskContext, engine: &EngineClient, flags: &mut EngineFl
 pub(crate) const HOST_GATEWAY: &str = "host-gateway";
 
 /// Returns true for a name that can stand in a hosts file.
-pub(crate) fn is_host_name(name: &str) -> bool {
+fn is_host_name(name: &str) -> bool {
     (1..=253).contains(&name.len()) && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
 }
 

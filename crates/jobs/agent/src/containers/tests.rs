@@ -1,6 +1,7 @@
 //! The driver against a script that plays the engine, and its parts as data.
 
 mod defaults;
+mod holders;
 mod interruptions;
 mod leftovers;
 mod pulls;
@@ -13,8 +14,8 @@ use std::os::unix::fs::{PermissionsExt as _, symlink};
 
 use parking_lot::Mutex;
 use revoada_scheduler::{
-    Allocation, ClientStatus, HostVolume, JobDocument, JobVersion, META_GROUP_NAMES, NamespacedName, NodeAssignment,
-    PeerAllocation, WorkId,
+    Allocation, HostVolume, JobDocument, JobVersion, META_GROUP_NAMES, NamespacedName, NetworkChange, NetworkView,
+    NodeAssignment, WorkId,
 };
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -22,9 +23,7 @@ use tokio::sync::watch;
 use super::images::ImageName;
 use super::*;
 use crate::hooks::HookList;
-use crate::network::names::GroupDirectory;
-use crate::network::peer_rules::PeerVerdict;
-use crate::network::{self, NetworkHook, holder};
+use crate::network::{self, NetworkHook};
 use crate::settings::PeerDialer;
 use crate::volumes::{self, NodeVolumes, VolumeHook};
 
@@ -54,6 +53,7 @@ struct TestMachine {
     home: tempfile::TempDir,
     drivers: Arc<ContainerDrivers>,
     assignment: watch::Sender<Arc<NodeAssignment>>,
+    view: watch::Sender<Arc<NetworkView>>,
     hooks: HookList,
     volumes: Arc<NodeVolumes>,
     /// The results of the hooks, by allocation.
@@ -101,10 +101,16 @@ impl TestMachine {
         let (assignment, receiver) = watch::channel(Arc::default());
         let drivers = ContainerDrivers::with_environment(Arc::new(settings), env);
         let pods = crate::volumes::pod_mounts::PodMounts::open(&drivers.settings.folder).unwrap();
-        let volumes = NodeVolumes::new(&drivers.settings, &drivers, pods, receiver.clone());
+        let volumes = NodeVolumes::new(&drivers.settings, &drivers, pods, receiver);
+        let mut view = NetworkView::default();
+        view.apply(NetworkChange {
+            range: "10.197.0.0/16".parse().ok(),
+            ..NetworkChange::default()
+        });
+        let view = watch::Sender::new(Arc::new(view));
         Self {
             hooks: HookList(vec![
-                Arc::new(NetworkHook::new(&drivers, receiver, watch::channel(Arc::default()).1)),
+                Arc::new(NetworkHook::new(&drivers, view.subscribe())),
                 Arc::new(VolumeHook(Arc::clone(&volumes))),
             ]),
             volumes,
@@ -112,6 +118,7 @@ impl TestMachine {
             drivers,
             home,
             assignment,
+            view,
         }
     }
 
@@ -224,17 +231,6 @@ fn http_port(value: u16) -> AllocatedPort {
         to: 80,
         host_ip: "127.0.0.1".to_owned(),
         ..AllocatedPort::default()
-    }
-}
-
-fn peer(group: &str, id: WorkId, ready: bool, listening: &[u16]) -> PeerAllocation {
-    PeerAllocation {
-        job: NamespacedName::new("default", "app"),
-        group: group.to_owned(),
-        id,
-        status: ClientStatus::Running,
-        ready,
-        listening: listening.to_vec(),
     }
 }
 
@@ -618,50 +614,4 @@ async fn all_containers_are_found_by_the_label_of_their_agent() {
     assert!(machine.calls("create")[0].contains(&label) && machine.calls("ps --all")[0].ends_with(&label));
     let record = std::fs::metadata(machine.home.path().join("engine.json")).unwrap();
     assert_eq!(record.permissions().mode() & 0o077, 0);
-}
-
-#[test]
-fn only_listening_ports_of_other_groups_are_forwarded_to_ready_replicas_in_turn() {
-    let machine = TestMachine::new("revoada".into(), None, None, no_peers());
-    let groups = json!([
-        {"Name": "db", "Meta": {"revoada.aliases": "sql, no good"}}, {"Name": "slow"}, {"Name": "stopped"},
-        {"Name": "web", "Tasks": [{"Name": "web"}]},
-    ]);
-    let task = machine
-        .place(&json!({"TaskGroups": groups}), "web", WorkId(0), Vec::new())
-        .remove(0);
-    let replicas = [(1, false), (2, true), (3, true)].map(|(id, ready)| peer("db", WorkId(id), ready, &[5432]));
-    let assignment = NodeAssignment {
-        peers: [&replicas[..], &[peer("slow", WorkId(4), false, &[])]].concat(),
-        ..NodeAssignment::default()
-    };
-    let directory = GroupDirectory::of(&task.of, &assignment);
-    let hosts = directory.hosts();
-    let address = |names: &str| -> Ipv4Addr {
-        let found = hosts.lines().find_map(|line| line.strip_suffix(names));
-        found.unwrap().trim().parse().unwrap()
-    };
-    let rules = |names| -> Vec<_> {
-        let own = directory
-            .rules()
-            .into_iter()
-            .filter(|rule| rule.address == address(names));
-        own.map(|rule| (rule.port, rule.verdict)).collect()
-    };
-    assert_eq!(
-        rules("db sql"),
-        [(Some(5432), PeerVerdict::Forward), (None, PeerVerdict::Refuse)]
-    );
-    assert_eq!(rules("slow"), [(None, PeerVerdict::Delay)]);
-    assert_eq!(rules("stopped"), [(None, PeerVerdict::Refuse)]);
-    assert_eq!(rules("web"), []);
-    assert_eq!(directory.targets(address("db sql"), 5432, 0), [2, 3, 1].map(WorkId));
-    assert_eq!(directory.targets(address("db sql"), 5432, 1), [3, 2, 1].map(WorkId));
-}
-
-#[test]
-fn listeners_on_the_loopback_address_are_not_offered_to_other_groups() {
-    let is_offered = |address: &str| holder::is_reachable(&address.parse().unwrap());
-    assert_eq!(["0.0.0.0:80", "[::]:80", "127.77.1.2:80"].map(is_offered), [true; 3]);
-    assert_eq!(["127.0.0.1:80", "127.77.0.1:4", "[::1]:80"].map(is_offered), [false; 3]);
 }

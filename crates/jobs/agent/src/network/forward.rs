@@ -1,12 +1,12 @@
-//! The proxy for TCP connections of which one end has no address: an allocation from before feature level 7, one on a machine
-//! without TUN devices, or a one-off command.
+//! The proxy for TCP connections of which one end has no address: an allocation that was placed before the cluster had
+//! addresses, one on a machine that takes none, or a one-off command.
 //!
 //! A connection to another node travels in a request between the two agents, so it needs no published port and is encrypted
 //! like all traffic of the cluster. It ends with either node's process.
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,6 +20,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::holder::HolderRequest;
+use super::service_rules::{ProxyTarget, ServiceDirectory};
 use crate::duplex;
 use crate::settings::PeerDialer;
 
@@ -31,21 +32,6 @@ pub(super) const DIAL_TIME: Duration = Duration::from_secs(5);
 const ATTEMPTS_MAX: usize = 4;
 /// Time for which a connection outlasts the decision to stop the allocation at its other end.
 const LAST_ANSWERS_TIME: Duration = Duration::from_secs(30);
-
-/// A port of an allocation.
-pub(super) struct ProxyTarget {
-    pub allocation: WorkId,
-    pub port: u16,
-}
-
-/// The replicas behind the addresses that an allocation dials.
-pub(super) trait ProxyDirectory: Send + Sync {
-    /// Returns the replicas to try for a connection, beginning with another at each `turn`.
-    fn destinations(&self, dialled: SocketAddrV4, turn: usize) -> Vec<ProxyTarget>;
-
-    /// Returns true if a replica of the service with this address may still answer.
-    fn has_replica(&self, service: Ipv4Addr, id: WorkId) -> bool;
-}
 
 /// The ways to other allocations.
 #[derive(Clone)]
@@ -70,7 +56,7 @@ impl PeerConnections {
         &mut self,
         routes: &PeerRoutes,
         mut listener: TcpListener,
-        directory: &watch::Sender<Arc<dyn ProxyDirectory>>,
+        directory: &watch::Sender<Arc<ServiceDirectory>>,
     ) {
         loop {
             let client = tokio::select! {
@@ -83,7 +69,7 @@ impl PeerConnections {
             let turn = self.turns.entry(*destination.ip()).or_default();
             *turn = turn.wrapping_add(1);
             let targets = directory.borrow().destinations(destination, *turn);
-            let forwarding = forward(routes.clone(), client, destination, targets, directory.subscribe());
+            let forwarding = forward(routes.clone(), client, targets, directory.subscribe());
             self.open.spawn(Box::pin(forwarding));
         }
     }
@@ -92,9 +78,8 @@ impl PeerConnections {
 async fn forward(
     routes: PeerRoutes,
     mut client: TcpStream,
-    destination: SocketAddrV4,
     targets: Vec<ProxyTarget>,
-    mut directory: watch::Receiver<Arc<dyn ProxyDirectory>>,
+    mut directory: watch::Receiver<Arc<ServiceDirectory>>,
 ) {
     drop(client.set_nodelay(true));
     for ProxyTarget {
@@ -111,7 +96,7 @@ async fn forward(
             }
         };
         // A machine that has lost power closes nothing, so the end of its allocation has to.
-        let ended = directory.wait_for(|groups| !groups.has_replica(*destination.ip(), target));
+        let ended = directory.wait_for(|services| !services.has_replica(target));
         let silent = async {
             drop(ended.await);
             tokio::time::sleep(LAST_ANSWERS_TIME).await;

@@ -27,14 +27,13 @@ use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, Interest};
 
-use super::peer_rules::{self, PROXY, PeerRule};
 use super::resolver_file::RESOLV_CONF;
 use super::sockets::listening_addresses;
 use super::stack::NetworkStack;
-use super::tables::{HolderStatus, NetworkSettings, NetworkTables, TableChange};
+use super::tables::{HolderStatus, NetworkSettings, NetworkTables, PROXY, TableChange};
 use crate::system;
 
-/// The version of the protocol. Version 1, of revoada 0.7.0, lacks the requests from [`HolderRequest::Inspect`] on.
+/// The version of the protocol.
 const PROTOCOL_VERSION: u32 = 2;
 /// The name of the socket beside the holder's own on which it lends its TUN device to the switch.
 pub(super) const DEVICE_SOCKET_FILE: &str = "tun";
@@ -52,7 +51,7 @@ const POLL_INTERVAL_MAX: Duration = Duration::from_secs(2);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
 /// Time without an agent after which the holder exits and frees the ports. The supervisors have stopped the tasks by then.
 const ORPHAN_TIME: Duration = TASKS_OUTLIVE_NODE.saturating_add(HEARTBEAT_INTERVAL);
-/// The answer to [`HolderRequest::KeepAlive`] of a holder that takes heartbeats. Older ones take any byte for the end.
+/// The answer to [`HolderRequest::KeepAlive`]. An agent of 0.8.0 sends heartbeats only after it.
 const TAKES_HEARTBEATS: &str = "heartbeats";
 
 /// A request to the holder. A holder outlives upgrades of its node, so a test pins the JSON of each.
@@ -60,17 +59,15 @@ const TAKES_HEARTBEATS: &str = "heartbeats";
 pub(crate) enum HolderRequest {
     /// Returns the result of [`describe`].
     Describe,
-    /// Replaces the rules for connections to other groups.
-    Route(Vec<PeerRule>),
-    /// Returns the listener of those connections.
+    /// Returns the listener at [`PROXY`].
     Listen,
     /// Returns a connection to a port of the network.
     Connect(u16),
-    /// Keeps the holder alive as long as the connection lasts, and its heartbeats once they have begun.
+    /// Keeps the holder alive as long as heartbeats arrive on the connection.
     /// With `true`, a line follows whenever the listening ports change.
     #[serde(rename = "Attend")]
     KeepAlive(bool),
-    /// Returns its [`HolderStatus`] as JSON. A holder of version 1 closes the connection.
+    /// Returns its [`HolderStatus`] as JSON.
     Inspect,
     /// Creates the device, closes the engine's network, and starts the name server.
     Configure(NetworkSettings),
@@ -110,16 +107,10 @@ impl HolderRequest {
     }
 }
 
-/// Returns the status of the holder with this socket. That of version 1 has no more than its version.
+/// Returns the status of the holder with this socket.
 pub(super) async fn inspect(path: &Path) -> io::Result<HolderStatus> {
-    match HolderRequest::Inspect.send(path).await {
-        Ok(answer) => Ok(serde_json::from_slice(answer.text.as_bytes())?),
-        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(HolderStatus {
-            version: 1,
-            ..HolderStatus::default()
-        }),
-        Err(error) => Err(error),
-    }
+    let answer = HolderRequest::Inspect.send(path).await?;
+    Ok(serde_json::from_slice(answer.text.as_bytes())?)
 }
 
 impl HolderAnswer {
@@ -133,7 +124,7 @@ impl HolderAnswer {
 
     /// Waits for the next list of listening ports, and sends heartbeats meanwhile.
     pub async fn ports(&mut self) -> io::Result<Vec<u16>> {
-        while self.text == TAKES_HEARTBEATS {
+        loop {
             self.rest.get_mut().write_all(b"\n").await?;
             if tokio::time::timeout(HEARTBEAT_INTERVAL, self.rest.fill_buf())
                 .await
@@ -271,11 +262,6 @@ impl NetworkHolder {
     fn execute(&self, request: HolderRequest) -> io::Result<(String, Option<OwnedFd>)> {
         let socket = match request {
             HolderRequest::Describe => return Ok((describe(), None)),
-            HolderRequest::Route(rules) => {
-                self.proxy()?;
-                peer_rules::replace(&rules)?;
-                None
-            }
             HolderRequest::Listen => Some(self.proxy()?.into()),
             HolderRequest::Connect(port) => Some(self.connect(port)?.into()),
             HolderRequest::KeepAlive(_) => return Ok((TAKES_HEARTBEATS.to_owned(), None)),
@@ -328,7 +314,7 @@ impl NetworkHolder {
 
     fn keep_alive(&self, mut stream: UnixStream, reports: bool) -> io::Result<()> {
         let (start, mut reported) = (Instant::now(), None);
-        let (mut next_check, mut has_heartbeats) = (start, false);
+        let mut next_check = start;
         // Without the kernel's socket diagnostics, each check costs milliseconds.
         let interval_min = listening_addresses().map_or(POLL_INTERVAL_MAX, |_| POLL_INTERVAL_MIN);
         loop {
@@ -345,15 +331,11 @@ impl NetworkHolder {
             let until_check = next_check.saturating_duration_since(Instant::now());
             let wait = if reports { until_check } else { HEARTBEAT_INTERVAL };
             stream.set_read_timeout(Some(wait.max(Duration::from_millis(1))))?;
-            let is_heartbeat = match stream.read(&mut [0]) {
-                Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => false,
-                Ok(1..) => true,
+            // The connection of a frozen agent stays open, so only a heartbeat shows life.
+            match stream.read(&mut [0]) {
+                Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {}
+                Ok(1..) => *self.agent_seen.lock() = Some(Instant::now()),
                 result => return result.map(drop),
-            };
-            has_heartbeats |= is_heartbeat;
-            // The connection of a frozen agent stays open. An agent of version 0.7.0 has no other way to show life.
-            if is_heartbeat || !has_heartbeats {
-                *self.agent_seen.lock() = Some(Instant::now());
             }
         }
     }
@@ -379,30 +361,20 @@ fn listening_ports() -> BTreeMap<u16, IpAddr> {
     listening_addresses()
         .unwrap_or_else(of_table)
         .into_iter()
-        .filter(is_reachable)
+        .filter(|address| !address.ip().is_loopback())
         .map(|address| (address.port(), address.ip()))
         .collect()
-}
-
-/// Returns false for the loopback addresses, except those that stand for the group's own name.
-pub(crate) fn is_reachable(socket: &SocketAddr) -> bool {
-    match socket.ip() {
-        IpAddr::V4(address) if address.octets()[..2] == PROXY.ip().octets()[..2] => address != *PROXY.ip(),
-        address => !address.is_loopback(),
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use revoada_scheduler::PortProtocol;
 
-    use super::super::peer_rules::PeerVerdict;
     use super::super::tables::{InterfaceAddress, PublishedPort, ServiceRule, ServiceTarget};
     use super::*;
 
     /// Each line is what a released agent sends to a released holder. Add lines, and never edit one.
     const PINNED_REQUESTS: &str = r#""Describe"
-{"Route":[{"address":"10.0.0.7","port":80,"verdict":"Forward"}]}
 "Listen"
 {"Connect":80}
 {"Attend":true}
@@ -449,11 +421,6 @@ mod tests {
         };
         let requests = [
             HolderRequest::Describe,
-            HolderRequest::Route(vec![PeerRule {
-                address,
-                port,
-                verdict: PeerVerdict::Forward,
-            }]),
             HolderRequest::Listen,
             HolderRequest::Connect(80),
             HolderRequest::KeepAlive(true),
@@ -476,13 +443,11 @@ mod tests {
         assert_eq!(serde_json::to_string(&HolderStatus::default()).unwrap(), pinned);
     }
 
-    #[tokio::test]
-    async fn a_holder_that_closes_the_connection_at_an_unknown_request_has_version_1() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("socket");
-        let listener = UnixListener::bind(&path).unwrap();
-        std::thread::spawn(move || BufReader::new(listener.accept().unwrap().0).read_line(&mut String::new()));
-        let status = inspect(&path).await.unwrap();
-        assert_eq!((status.version, status.settings), (1, None));
+    #[test]
+    fn listeners_on_the_loopback_address_are_not_offered_to_other_groups() {
+        let listeners = ["0.0.0.0:0", "127.0.0.1:0"].map(|address| TcpListener::bind(address).unwrap());
+        let offered = listening_ports();
+        let is_offered = |listener: &TcpListener| offered.contains_key(&listener.local_addr().unwrap().port());
+        assert_eq!(listeners.each_ref().map(is_offered), [true, false]);
     }
 }

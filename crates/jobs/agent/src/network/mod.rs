@@ -18,7 +18,6 @@ pub(crate) mod holder;
 mod interface;
 mod netlink;
 mod nftables;
-pub(crate) mod peer_rules;
 mod resolver_file;
 mod sockets;
 mod stack;
@@ -33,7 +32,6 @@ pub(crate) mod rules_trial;
 // In the node's process.
 mod forward;
 pub(crate) mod gateway;
-pub(crate) mod names;
 mod service_rules;
 mod task_files;
 pub(crate) mod tun_detection;
@@ -53,14 +51,13 @@ use async_trait::async_trait;
 use revoada_core::error::ErrorChain;
 use revoada_net::backoff::Backoff;
 use revoada_net::byte_stream::ByteStream;
-use revoada_scheduler::{NetworkView, NodeAssignment};
+use revoada_scheduler::NetworkView;
 use tokio::sync::watch;
 
-use self::forward::{PeerConnections, PeerRoutes, ProxyDirectory};
+use self::forward::{PeerConnections, PeerRoutes};
 use self::gateway::NodeGateway;
 use self::holder::{DEVICE_SOCKET_FILE, HolderAnswer, HolderRequest};
-use self::names::GroupDirectory;
-use self::peer_rules::PeerRule;
+use self::service_rules::ServiceDirectory;
 use self::view_follower::ViewFollower;
 use crate::containers::arguments::{self, EngineFlags};
 use crate::containers::engine::{CHANGE_TIME, EngineClient, QUESTION_TIME};
@@ -104,21 +101,15 @@ async fn attach(settings: &AgentSettings, address: Ipv4Addr, socket: &Path) {
 pub(crate) struct NetworkHook {
     /// The way to the container engine.
     containers: Arc<ContainerDrivers>,
-    assignment: watch::Receiver<Arc<NodeAssignment>>,
     view: watch::Receiver<Arc<NetworkView>>,
     routes: PeerRoutes,
 }
 
 impl NetworkHook {
     /// Makes it, without asking the engine.
-    pub fn new(
-        containers: &Arc<ContainerDrivers>,
-        assignment: watch::Receiver<Arc<NodeAssignment>>,
-        view: watch::Receiver<Arc<NetworkView>>,
-    ) -> Self {
+    pub fn new(containers: &Arc<ContainerDrivers>, view: watch::Receiver<Arc<NetworkView>>) -> Self {
         Self {
             containers: Arc::clone(containers),
-            assignment,
             view,
             routes: PeerRoutes {
                 holders: Arc::default(),
@@ -146,12 +137,11 @@ impl AllocationHook for NetworkHook {
             allocation.resources.lock().network = Some(Arc::new(SharedNetwork {
                 socket: socket_of(of),
                 containers: Arc::clone(&self.containers),
-                assignment: self.assignment.clone(),
                 view: self.view.clone(),
                 routes: self.routes.clone(),
-                applied: tokio::sync::Mutex::default(),
+                follower: tokio::sync::Mutex::default(),
                 starts: watch::Sender::default(),
-                directory: watch::Sender::new(Arc::new(GroupDirectory::default())),
+                directory: watch::Sender::default(),
             }));
         }
         Ok(())
@@ -171,28 +161,18 @@ impl AllocationHook for NetworkHook {
     }
 }
 
-/// The source of a holder's names, with the state that the holder has got. A holder keeps its source for life, because the
-/// files of its tasks depend on it.
-enum AppliedNetwork {
-    /// The node's view, by DNS.
-    OfView(ViewFollower),
-    /// The groups of the job, in hosts files: for holders from before feature level 7. It has their rules and their names.
-    OfJob(Option<(Vec<PeerRule>, String)>),
-}
-
 /// The agent's side of a shared network.
 struct SharedNetwork {
     /// The socket of its holder.
     socket: PathBuf,
     containers: Arc<ContainerDrivers>,
-    assignment: watch::Receiver<Arc<NodeAssignment>>,
     view: watch::Receiver<Arc<NetworkView>>,
     routes: PeerRoutes,
-    /// None while the holder's source is unknown. Its lock covers every change of the holder.
-    applied: tokio::sync::Mutex<Option<AppliedNetwork>>,
+    /// None until the holder of an earlier agent has been examined. Its lock covers every change of the holder.
+    follower: tokio::sync::Mutex<Option<ViewFollower>>,
     /// Changes when a task is about to start.
     starts: watch::Sender<()>,
-    directory: watch::Sender<Arc<dyn ProxyDirectory>>,
+    directory: watch::Sender<Arc<ServiceDirectory>>,
 }
 
 #[async_trait]
@@ -200,32 +180,26 @@ impl GroupNetwork for SharedNetwork {
     async fn join(&self, task: &TaskContext) -> Result<Vec<NetworkFile>, TaskSetupError> {
         let (engine, of) = (&self.containers.engine().await?, &task.of);
         let extra = arguments::extra_hosts(ContainerOptions(&task.spec.config)).map_err(invalid)?;
-        if of.allocation.address.is_some() {
-            // The view arrives before the allocation, unless the node's copy of it is lost.
-            drop(self.view.clone().wait_for(|view| view.range().is_some()).await);
-        }
-        let mut applied = self.applied.lock().await;
+        // The view arrives before the allocation, unless the node's copy of it is lost.
+        drop(self.view.clone().wait_for(|view| view.range().is_some()).await);
+        let mut follower = self.follower.lock().await;
+        Box::pin(self.adopt(of, &mut follower)).await?;
         let description = match HolderRequest::Describe.send(&self.socket).await {
             Ok(answer) => answer.text,
             Err(error) if is_gone(&error) => {
-                let has_view = self.view.borrow().range().is_some();
-                *applied = has_view.then(|| AppliedNetwork::OfView(ViewFollower::default()));
+                *follower = Some(ViewFollower::default());
                 Box::pin(self.start_holder(engine, task)).await?
             }
             Err(error) => return Err(silent(error)),
         };
         drop(tokio::fs::remove_file(lost_network_file(of, &identity::container_name(of, &task.spec.name))).await);
         self.starts.send_replace(());
-        Box::pin(self.apply(of, &mut applied)).await?;
+        Box::pin(self.apply(of, &mut follower)).await?;
         let status = holder::inspect(&self.socket).await.map_err(silent)?;
-        let hosts = task_files::fixed_hosts(engine, &description, &extra, &status)?;
-        let names = match &*applied {
-            Some(AppliedNetwork::OfJob(Some((_, names)))) => names.clone(),
-            _ => String::new(),
-        };
+        let hosts = task_files::hosts(engine, &description, &extra, &status)?;
         let (folder, runtime) = (containers::task_files(task), of.runtime.clone());
         blocking(move || {
-            let mut files = vec![task_files::write_hosts(&folder, &hosts, &names).map_err(unwritable)?];
+            let mut files = vec![task_files::write_hosts(&folder, &hosts).map_err(unwritable)?];
             files.extend(task_files::provide_resolver(&runtime, &status).map_err(unwritable)?);
             Ok(files)
         })
@@ -304,8 +278,8 @@ impl SharedNetwork {
         })
     }
 
-    /// Deletes a holder that has ended, and the containers that have lost their network with it. Each gets a file first, by
-    /// which its end counts as an interruption.
+    /// Deletes a holder, and the containers that lose their network with it. Each gets a file first, by which its end counts
+    /// as an interruption.
     async fn remove_members(&self, engine: &EngineClient, of: &AllocationContext) -> Result<(), TaskSetupError> {
         let label = identity::member_label(of);
         let (filter, failed) = (format!("--filter=label={label}"), "delete the group's old network");
@@ -327,29 +301,25 @@ impl SharedNetwork {
         Ok(())
     }
 
-    /// Brings the holder up to date.
-    async fn apply(&self, of: &AllocationContext, applied: &mut Option<AppliedNetwork>) -> Result<(), TaskSetupError> {
-        // After an error or a cancellation, the holder keeps its source and gets everything again.
-        let blank = applied.as_ref().map(|state| match state {
-            AppliedNetwork::OfView(_) => AppliedNetwork::OfView(ViewFollower::default()),
-            AppliedNetwork::OfJob(_) => AppliedNetwork::OfJob(None),
-        });
-        let mut state = match std::mem::replace(applied, blank) {
-            Some(state) => state,
-            None => match holder::inspect(&self.socket).await.map_err(silent)?.settings {
-                None if of.allocation.address.is_none() => AppliedNetwork::OfJob(None),
-                _ => AppliedNetwork::OfView(ViewFollower::default()),
-            },
-        };
-        match &mut state {
-            AppliedNetwork::OfView(follower) => self.apply_view(of, follower).await?,
-            AppliedNetwork::OfJob(sent) => self.apply_job(of, sent).await?,
+    /// Takes over the holder of an earlier agent, once. One whose tasks have no name server is deleted, so that they start
+    /// again with a new one.
+    async fn adopt(&self, of: &AllocationContext, follower: &mut Option<ViewFollower>) -> Result<(), TaskSetupError> {
+        if follower.is_some() {
+            return Ok(());
         }
-        *applied = Some(state);
+        if lacks_name_server(&self.socket, of).await.map_err(silent)? {
+            tracing::info!(allocation = %of.allocation.id, "restarting containers whose network has no name server");
+            let engine = self.containers.engine().await?;
+            self.remove_members(&engine, of).await?;
+        }
+        *follower = Some(ViewFollower::default());
         Ok(())
     }
 
-    async fn apply_view(&self, of: &AllocationContext, follower: &mut ViewFollower) -> Result<(), TaskSetupError> {
+    /// Brings the holder up to date.
+    async fn apply(&self, of: &AllocationContext, state: &mut Option<ViewFollower>) -> Result<(), TaskSetupError> {
+        // After an error or a cancellation, the holder gets everything again.
+        let mut follower = std::mem::take(state.get_or_insert_default());
         let (view, had_begun) = (Arc::clone(&self.view.borrow()), follower.has_begun());
         let updated = follower.update(&self.socket, of, &view).await;
         let failed = |error| recoverable(format!("Failed to set up the group's network: {error}"));
@@ -359,41 +329,13 @@ impl SharedNetwork {
                 attach(&of.settings, address, &self.socket.with_file_name(DEVICE_SOCKET_FILE)).await;
             }
         }
-        Ok(())
-    }
-
-    /// Brings the rules and the hosts files up to date with the assignment.
-    async fn apply_job(
-        &self,
-        of: &AllocationContext,
-        applied: &mut Option<(Vec<PeerRule>, String)>,
-    ) -> Result<(), TaskSetupError> {
-        if !of.has_group_names() {
-            return Ok(());
-        }
-        let directory = GroupDirectory::of(of, &self.assignment.borrow());
-        let (rules, names) = (directory.rules(), directory.hosts());
-        self.directory.send_replace(Arc::new(directory));
-        let old = applied.take();
-        if !rules.is_empty() && old.as_ref().is_none_or(|(old, _)| *old != rules) {
-            HolderRequest::Route(rules.clone()).send(&self.socket).await.map_err(|error| {
-                recoverable(format!(
-                    "Failed to connect the job's groups by name: {error}. The node's kernel needs nftables with NAT (the \
-                     modules nf_tables, nft_chain_nat and nft_nat)"
-                ))
-            })?;
-        }
-        if old.is_none_or(|(_, old)| old != names) {
-            let (folder, names) = (containers::allocation_files(of), names.clone());
-            blocking(move || task_files::write_names(&folder, &names).map_err(unwritable)).await?;
-        }
-        *applied = Some((rules, names));
+        *state = Some(follower);
         Ok(())
     }
 
     /// Deletes the remains of a holder that has ended. Returns true if there is no holder and nothing is left.
     async fn clean_up(&self, of: &AllocationContext) -> bool {
-        let _changing = self.applied.lock().await;
+        let _changing = self.follower.lock().await;
         match HolderRequest::Describe.send(&self.socket).await {
             Err(error) if error.kind() == io::ErrorKind::NotFound => true,
             Err(error) if is_gone(&error) => match self.containers.engine().await {
@@ -404,13 +346,15 @@ impl SharedNetwork {
         }
     }
 
-    /// Reports the ports, forwards connections and follows the assignment and the view, until the holder fails.
+    /// Reports the ports, forwards connections and follows the view, until the holder fails.
     async fn follow_holder(
         &self,
         of: &AllocationContext,
         connections: &mut PeerConnections,
         publish: &(dyn Fn(Vec<u16>) + Sync),
     ) -> io::Result<()> {
+        let adopted = Box::pin(self.adopt(of, &mut *self.follower.lock().await)).await;
+        adopted.map_err(io::Error::other)?;
         let reports = HolderRequest::KeepAlive(true).send(&self.socket).await?;
         let reporting = async |mut reports: HolderAnswer| loop {
             publish(reports.ports().await?);
@@ -418,16 +362,12 @@ impl SharedNetwork {
         let listener = HolderRequest::Listen.send(&self.socket).await?.into_socket()?;
         let listener = tokio::net::TcpListener::from_std(listener.into())?;
         let following = async {
-            let (mut assignment, mut view) = (self.assignment.clone(), self.view.clone());
+            let mut view = self.view.clone();
             loop {
-                assignment.mark_unchanged();
                 view.mark_unchanged();
-                let applied = Box::pin(self.apply(of, &mut *self.applied.lock().await)).await;
+                let applied = Box::pin(self.apply(of, &mut *self.follower.lock().await)).await;
                 applied.map_err(io::Error::other)?;
-                tokio::select! {
-                    changed = assignment.changed() => changed.map_err(io::Error::other)?,
-                    Ok(()) = view.changed() => {}
-                }
+                view.changed().await.map_err(io::Error::other)?;
             }
         };
         tokio::select! {
@@ -436,6 +376,21 @@ impl SharedNetwork {
             result = reporting(reports) => result,
             () = connections.serve(&self.routes, listener, &self.directory) => Ok(()),
         }
+    }
+}
+
+/// Returns true if a holder runs that was started before feature level 7. Its tasks look for their services in hosts files,
+/// which nothing keeps current.
+async fn lacks_name_server(socket: &Path, of: &AllocationContext) -> io::Result<bool> {
+    if of.allocation.address.is_some() {
+        return Ok(false);
+    }
+    match holder::inspect(socket).await {
+        Ok(status) => Ok(status.settings.is_none() && of.version.job.is_networked(&of.group)),
+        // A holder of 0.7.0 closes the connection at a request that it does not know.
+        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(true),
+        Err(error) if is_gone(&error) => Ok(false),
+        Err(error) => Err(error),
     }
 }
 

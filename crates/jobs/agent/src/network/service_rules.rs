@@ -10,12 +10,17 @@ use std::sync::Arc;
 use revoada_scheduler::{NetworkView, PortProtocol, RoutedPort, ServiceBackend, ServiceRoute, WorkId};
 
 use super::balancer::{SERVICE_TARGETS_MAX, ServiceTable};
-use super::forward::{ProxyDirectory, ProxyTarget};
 use super::holder::PORTS_MAX;
-use super::peer_rules::{CLOSED, PROXY};
-use super::tables::{ServiceRule, ServiceTarget};
+use super::tables::{CLOSED, PROXY, ServiceRule, ServiceTarget};
+
+/// A port of an allocation.
+pub(super) struct ProxyTarget {
+    pub allocation: WorkId,
+    pub port: u16,
+}
 
 /// The services that an allocation reaches.
+#[derive(Default)]
 pub(super) struct ServiceDirectory {
     /// The allocation has an address.
     has_address: bool,
@@ -129,10 +134,9 @@ impl ServiceDirectory {
         });
         rules
     }
-}
 
-impl ProxyDirectory for ServiceDirectory {
-    fn destinations(&self, dialled: SocketAddrV4, turn: usize) -> Vec<ProxyTarget> {
+    /// Returns the replicas that the proxy tries for a connection, beginning with another at each `turn`.
+    pub fn destinations(&self, dialled: SocketAddrV4, turn: usize) -> Vec<ProxyTarget> {
         let (number, protocol) = (dialled.port(), PortProtocol::Tcp);
         let mut routes = self.routes.get(dialled.ip()).into_iter().flatten();
         let route = routes.find(|route| route.port.is_none_or(|port| port == RoutedPort { number, protocol }));
@@ -149,7 +153,8 @@ impl ProxyDirectory for ServiceDirectory {
         targets
     }
 
-    fn has_replica(&self, _service: Ipv4Addr, id: WorkId) -> bool {
+    /// Returns true if a replica may still answer.
+    pub fn has_replica(&self, id: WorkId) -> bool {
         self.view.endpoint(id).is_some()
     }
 }

@@ -4,10 +4,15 @@
 //! are part of its protocol. A new field needs a default, and a test pins their JSON.
 
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddrV4};
 
 use revoada_scheduler::PortProtocol;
 use serde::{Deserialize, Serialize};
+
+/// The listener in each network for connections that go through the agent's proxy. No protocol has its port.
+pub(crate) const PROXY: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::new(127, 77, 0, 1), 4);
+/// A port without a listener, which refuses connections.
+pub(crate) const CLOSED: SocketAddrV4 = SocketAddrV4::new(*PROXY.ip(), 6);
 
 /// An address with the length of its network's prefix, as in `10.0.0.7/16`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -114,7 +119,7 @@ fn difference<K: Ord + Clone, V: PartialEq + Clone>(
     changed.chain(deleted.map(|key| (key.clone(), None))).collect()
 }
 
-/// A holder's description of itself. Holders of version 0.7.0 have none.
+/// A holder's description of itself.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct HolderStatus {

@@ -10,20 +10,16 @@ use super::resolver_file::{self, RESOLV_CONF};
 use super::tables::HolderStatus;
 use crate::containers::arguments::{ExtraHost, HOST_GATEWAY};
 use crate::containers::engine::EngineClient;
-use crate::containers::{self, host_gateway};
+use crate::containers::host_gateway;
 use crate::driver::{NetworkFile, TaskSetupError};
 
 /// The name of a task's hosts file, among the agent's files about it.
 const HOSTS_FILE: &str = "hosts";
-/// The name of the file with the lines of that which never change.
-const FIXED_HOSTS_FILE: &str = "hosts.fixed";
 /// The name of the resolver's file, among the agent's files about the allocation.
 pub(super) const RESOLVER_FILE: &str = "resolv.conf";
-/// The line of a hosts file after which the groups' names stand. They win over the machine's names, which podman copies.
-const MARK: &str = "# The groups of the job, and the engine's own names\n";
 
 /// Returns a hosts file with `extra_hosts`, and then the engine's own lines.
-pub(super) fn fixed_hosts(
+pub(super) fn hosts(
     engine: &EngineClient,
     description: &str,
     extra: &[ExtraHost],
@@ -38,7 +34,6 @@ pub(super) fn fixed_hosts(
         };
         hosts.extend([address, "\t", name, "\n"]);
     }
-    hosts += MARK;
     Ok(match status.settings.as_ref().and_then(|settings| settings.device) {
         Some(own) => hosts + &with_own_address(of_engine, &status.hostname, own.address),
         None => hosts + of_engine,
@@ -60,10 +55,6 @@ fn with_own_address(of_engine: &str, hostname: &str, own: Ipv4Addr) -> String {
     format!("{lines}{own}\t{}\n", names.join(" "))
 }
 
-fn with_names(fixed: &str, names: &str) -> String {
-    fixed.replacen(MARK, &format!("{MARK}{names}"), 1)
-}
-
 /// Creates a file that every user reads. It is a new one, because a task may have changed the old one's mode.
 fn create(path: &Path, text: &str) -> io::Result<()> {
     let staged = path.with_extension("new");
@@ -73,10 +64,9 @@ fn create(path: &Path, text: &str) -> io::Result<()> {
 }
 
 /// Writes the hosts file for one start of a task. It blocks.
-pub(super) fn write_hosts(folder: &Path, fixed: &str, names: &str) -> io::Result<NetworkFile> {
-    containers::write_private(&folder.join(FIXED_HOSTS_FILE), fixed)?;
+pub(super) fn write_hosts(folder: &Path, hosts: &str) -> io::Result<NetworkFile> {
     let (source, target) = (folder.join(HOSTS_FILE), "/etc/hosts");
-    create(&source, &with_names(fixed, names))?;
+    create(&source, hosts)?;
     Ok(NetworkFile { source, target })
 }
 
@@ -95,24 +85,6 @@ pub(super) fn provide_resolver(runtime: &Path, status: &HolderStatus) -> io::Res
         )?;
     }
     Ok(Some(NetworkFile { source, target }))
-}
-
-/// Writes the groups' names into the hosts files of all tasks. The files are mounted, so they are changed in place.
-pub(super) fn write_names(folder: &Path, names: &str) -> io::Result<()> {
-    for task in std::fs::read_dir(folder)? {
-        let task = task?.path();
-        let Ok(fixed) = std::fs::read_to_string(task.join(FIXED_HOSTS_FILE)) else {
-            continue;
-        };
-        let text = with_names(&fixed, names);
-        let file = match std::fs::OpenOptions::new().write(true).open(task.join(HOSTS_FILE)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-            file => file?,
-        };
-        std::os::unix::fs::FileExt::write_all_at(&file, text.as_bytes(), 0)?;
-        file.set_len(text.len() as u64)?;
-    }
-    Ok(())
 }
 
 #[cfg(test)]

@@ -127,7 +127,7 @@ async fn run_container(
     let interrupted = |cause: TaskInterruption| Err(format!("it was interrupted, and may not have finished. {cause}"));
     let exit_code = tokio::select! {
         biased;
-        never = Box::pin(one_off.keep_network(&container)) => match never {},
+        never = Box::pin(container.keep_network()) => match never {},
         () = one_off.until_volume_ends(&container) => return interrupted(TaskInterruption::Mirror),
         outcome = attached => outcome?,
     };

@@ -5,6 +5,10 @@
 
 use std::process::Stdio;
 
+use revoada_scheduler::{
+    EndpointPhase, NetworkAttachment, NetworkEndpoint, NetworkService, ServiceKey, ServiceMembership,
+};
+
 use super::engine::CallOutput;
 use super::*;
 
@@ -82,7 +86,45 @@ impl EngineMachine {
 
 fn shell_task(name: &str, script: &str) -> Value {
     let config = json!({"image": variable("IMAGE"), "entrypoint": ["sh", "-c"], "args": [script]});
-    json!({"Name": name, "Config": config, "Resources": {"CPU": 100, "MemoryMB": 64}})
+    json!({"Name": name, "Driver": "docker", "Config": config, "Resources": {"CPU": 100, "MemoryMB": 64}})
+}
+
+/// Returns a view with the service `app`, alias `api`, whose only replica is this allocation.
+fn only_replica(of: &AllocationContext, listening: &[u16]) -> NetworkChange {
+    let (key, network) = (
+        ServiceKey::of_group(&of.allocation.job, "app"),
+        "app_default".to_owned(),
+    );
+    let endpoint = NetworkEndpoint {
+        allocation: of.allocation.id,
+        job: of.allocation.job.clone(),
+        networks: vec![network.clone()],
+        services: vec![ServiceMembership {
+            service: key.clone(),
+            ..ServiceMembership::default()
+        }],
+        phase: EndpointPhase::Ready,
+        listening: listening.to_vec(),
+        ..NetworkEndpoint::default()
+    };
+    let service = NetworkService {
+        key,
+        address: Some(Ipv4Addr::new(10, 197, 0, 100)),
+        networks: vec![NetworkAttachment {
+            name: network,
+            aliases: vec!["api".to_owned(), "app".to_owned()],
+            internal: false,
+        }],
+        reports_ports: true,
+        ..NetworkService::default()
+    };
+    NetworkChange {
+        is_whole: true,
+        range: "10.197.0.0/16".parse().ok(),
+        endpoints: vec![Arc::new(endpoint)],
+        services: vec![Arc::new(service)],
+        ..NetworkChange::default()
+    }
 }
 
 fn web_server(name: &str, page: &str) -> Value {
@@ -166,12 +208,12 @@ async fn the_tasks_of_a_group_share_a_network_and_its_port_across_a_restart() {
 #[ignore = "on demand: needs REVOADA_TEST_ENGINE, REVOADA_TEST_IMAGE, REVOADA_TEST_PROGRAM"]
 async fn groups_reach_each_other_by_name_on_the_same_port_and_after_a_move() {
     let job = |page: &str| {
-        let app = json!({"Name": "app", "Meta": {"revoada.aliases": "api"}, "Tasks": [web_server("app", page)]});
+        let app = json!({"Name": "app", "Tasks": [web_server("app", page)]});
         let front = shell_task(
             "front",
             "httpd -p 80 -h /tmp; wget -qO /tmp/first http://app; exec sleep 600",
         );
-        json!({"Meta": {"revoada.group-names": "true"}, "TaskGroups": [app, {"Name": "front", "Tasks": [front]}]})
+        json!({"ID": "app", "Namespace": "default", "Meta": {META_GROUP_NAMES: "true"}, "TaskGroups": [app, {"Name": "front", "Tasks": [front]}]})
     };
     let far = EngineMachine::new(no_peers());
     let moved = far.place(&job("far"), "app", Vec::new()).remove(0);
@@ -193,10 +235,8 @@ async fn groups_reach_each_other_by_name_on_the_same_port_and_after_a_move() {
         })
     }));
     let assign = |app: &TaskContext, listening: &[u16]| {
-        near.0.assignment.send_replace(Arc::new(NodeAssignment {
-            peers: vec![peer("app", app.of.allocation.id, true, listening)],
-            ..NodeAssignment::default()
-        }));
+        let change = only_replica(&app.of, listening);
+        near.0.view.send_modify(|view| Arc::make_mut(view).apply(change));
     };
     let [app, front] = ["app", "front"].map(|group| near.place(&job("near"), group, Vec::new()).remove(0));
     assign(&app, &[]);
