@@ -387,7 +387,7 @@ impl NodeAgent {
         self.shared.volumes.report()
     }
 
-    /// Takes note of the volumes that the leader has stored; none if it stores none. A task waits for that with a new one.
+    /// Takes note of the volumes that the leader has stored; none before the first report. A task waits for that with a new one.
     pub fn note_stored_volumes(&self, stored: Option<Arc<VolumeReport>>) {
         self.shared.volumes.note_stored(stored);
     }

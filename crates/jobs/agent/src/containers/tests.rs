@@ -209,11 +209,20 @@ impl TestMachine {
         self.place(&job, "g", WorkId(0), vec![http_port(port)]).remove(0)
     }
 
+    /// Prepares a task, with a leader that stores each report of volumes at once.
     async fn prepare(&self, task: &TaskContext) -> Result<TaskLaunch, TaskSetupError> {
-        let place = self.drivers.starts.place(drop);
-        self.drivers
-            .prepare(task, &self.resources(task).await, &place, &drop)
-            .await
+        let (resources, place) = (self.resources(task).await, self.drivers.starts.place(drop));
+        let mut reports = self.volumes.report();
+        reports.mark_changed();
+        let leader = async {
+            while reports.changed().await.is_ok() {
+                self.volumes.note_stored(reports.borrow().clone());
+            }
+        };
+        tokio::select! {
+            prepared = self.drivers.prepare(task, &resources, &place, &drop) => prepared,
+            () = leader => unreachable!("the volumes outlive their reports"),
+        }
     }
 
     /// Prepares the hooks of a task's allocation, once.

@@ -38,7 +38,7 @@ pub(crate) struct NodeVolumes {
     report: watch::Sender<Option<Arc<VolumeReport>>>,
     /// The last listing. Its lock covers each listing and each change, so no older listing replaces a newer one.
     pub(super) listed: tokio::sync::Mutex<BTreeSet<String>>,
-    /// The last report that the leader has stored; none unless a leader has answered that keeps records.
+    /// The last report that the leader has stored; none before the first.
     stored: watch::Sender<Option<Arc<VolumeReport>>>,
     meter: Arc<VolumeMeter>,
     /// The copies of mirrored volumes, which are not in the engine's store.
@@ -103,7 +103,7 @@ impl NodeVolumes {
         let mut records = assignment.volumes.iter();
         if !records.any(|record| record.engine_name == mounted.engine_name && record.status == VolumeStatus::Active) {
             let has_it =
-                |stored: &Option<Arc<VolumeReport>>| stored.as_ref().is_none_or(|one| one.mounted.contains(mounted));
+                |stored: &Option<Arc<VolumeReport>>| stored.as_ref().is_some_and(|one| one.mounted.contains(mounted));
             drop(self.stored.subscribe().wait_for(has_it).await);
         }
     }

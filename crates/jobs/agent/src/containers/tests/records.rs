@@ -1,5 +1,6 @@
 //! Tasks wait for their engine and their recorded volumes, and never start on empty ones instead.
 
+use futures::FutureExt as _;
 use revoada_scheduler::{VolumeKey, VolumeRecord, VolumeStatus};
 
 use super::*;
@@ -81,4 +82,22 @@ async fn a_recorded_volume_that_the_engine_lacks_is_created_again_only_after_its
     record(&machine, "podman", name, VolumeStatus::Released);
     machine.prepare(&with_volume(&machine)).await.unwrap();
     assert_eq!(machine.calls("volume create"), [format!("volume create {name}")]);
+}
+
+#[tokio::test]
+async fn a_task_gets_a_new_volume_only_after_the_leader_has_stored_that() {
+    let machine = TestMachine::scripted();
+    let task = with_volume(&machine);
+    let provider = machine.resources(&task).await.volumes.unwrap();
+    let (wanted, mut reports) = (WantedVolume::Named("data".to_owned()), machine.volumes.report());
+    let mut providing = provider.provide(&task, &wanted, &drop);
+    let report = tokio::select! {
+        biased;
+        provided = &mut providing => panic!("{provided:?}"),
+        report = reports.wait_for(|report| report.iter().any(|one| !one.mounted.is_empty())) => report.unwrap().clone(),
+    };
+    machine.volumes.note_stored(Some(Arc::default()));
+    assert!((&mut providing).now_or_never().is_none());
+    machine.volumes.note_stored(report);
+    assert_eq!(providing.await.unwrap(), "revoada.abcd0000.default.data");
 }
