@@ -67,6 +67,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "revoada-attest",
             "revoada-core",
             "revoada-mesh",
+            "revoada-net",
             "revoada-rpc",
             "revoada-store",
         ],
@@ -106,6 +107,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
         "revoada-agent",
         &[
             "revoada-core",
+            "revoada-go-template",
+            "revoada-holder",
             "revoada-liveness",
             "revoada-mirror-engine",
             "revoada-net",
@@ -118,6 +121,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "test-machines",
         ],
     ),
+    ("revoada-go-template", &["revoada-core"]),
     (
         "revoada-jobs",
         &[
@@ -161,9 +165,13 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ),
     (
         "revoada-certificates",
-        &["revoada-core", "revoada-net", "revoada-system", "test-machines"],
+        &["revoada-core", "revoada-net", "test-machines"],
     ),
     ("revoada-floating", &["revoada-net", "revoada-system", "test-machines"]),
+    (
+        "revoada-holder",
+        &["revoada-net", "revoada-scheduler", "revoada-switch", "revoada-system"],
+    ),
     (
         "revoada-ingress",
         &[
@@ -299,17 +307,20 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "revoada-etcd-proto",
             "revoada-etcd-server",
             "revoada-floating",
+            "revoada-holder",
             "revoada-host",
             "revoada-ingress",
             "revoada-jobspec",
             "revoada-kubernetes-release",
             "revoada-mesh",
+            "revoada-mirror-engine",
             "revoada-net",
             "revoada-proxy",
             "revoada-routes",
             "revoada-scheduler",
             "revoada-sim",
             "revoada-store",
+            "revoada-switch",
             "revoada-system",
             "revoada-volume-archive",
             "revoada-web",

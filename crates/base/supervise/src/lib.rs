@@ -18,7 +18,7 @@ mod port_holder;
 mod probe;
 #[expect(
     unsafe_code,
-    reason = "neither what runs between fork and exec nor that a descriptor stays open is checked by the compiler"
+    reason = "what runs between fork and exec is not checked by the compiler"
 )]
 mod process;
 mod program;

@@ -1,11 +1,8 @@
-//! Child processes that end with this one, and a way to wait for the end of any other process.
+//! Child processes that end with this one.
 
 use std::io;
-use std::os::fd::OwnedFd;
 
 use rustix::process::{Pid, Signal, getpid, getppid, set_parent_process_death_signal, setsid};
-use tokio::io::Interest;
-use tokio::io::unix::AsyncFd;
 use tokio::process::{Child, Command};
 
 use crate::reservation::{Demotion, Tenant};
@@ -22,13 +19,6 @@ pub(super) fn spawn(command: &mut Command) -> io::Result<Child> {
         command.pre_exec(move || end_with(node));
     }
     command.spawn()
-}
-
-/// Registers a descriptor with the runtime, which then reports when it is readable.
-pub(super) fn readable(file: OwnedFd) -> io::Result<AsyncFd<OwnedFd>> {
-    // SAFETY: an owned descriptor is open, and the same, until it is dropped.
-    let watched = unsafe { AsyncFd::register_with_interest(file, Interest::READABLE) };
-    Ok(watched?)
 }
 
 /// Runs in the new process before it becomes the component. In a session of its own it receives no Ctrl-C, which is

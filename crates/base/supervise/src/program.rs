@@ -257,7 +257,7 @@ impl ComponentSupervisor {
             log: &self.launch.log,
             environment: self.launch.environment,
         };
-        let started = wanted.start().await;
+        let started = wanted.start();
         let started = started.map_err(|error| format!("{} cannot be started: {error}", found.file.display()))?;
         self.runs(&started.version, started.fingerprint.clone());
         Ok(started)
@@ -301,7 +301,7 @@ impl ComponentSupervisor {
                 process.end().await;
                 None
             }
-            why = self.ask(Some(process.pid)) => {
+            why = self.ask(Some(process.pid())) => {
                 process.end().await;
                 Some(why)
             }

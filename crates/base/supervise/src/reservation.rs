@@ -7,39 +7,22 @@
 
 use std::ffi::{CStr, CString};
 use std::fs;
-use std::io::Write as _;
 use std::os::unix::ffi::OsStringExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use revoada_system::helper::cgroup::{self, NODE_SLICE};
 use rustix::fs::{Mode, OFlags};
 
 /// The mount point of cgroups.
 const CGROUPS: &str = "/sys/fs/cgroup";
-/// The group of the node and of the helpers that outlive it.
-pub const NODE_SLICE: &str = "revoada.slice";
 /// The group of tasks and of other programs that a node runs. It has no reservation, and the usual weight.
 pub const TENANT_GROUP: &str = "revoada-tasks";
 /// The group in it for the programs that have none of their own.
 const PROGRAMS_GROUP: &str = "programs";
 /// The OOM score of this process (proc_pid_oom_score_adj(5)).
 const OOM_SCORE: &CStr = c"/proc/self/oom_score_adj";
-/// The reservation of one group of helpers. `packaging/revoada.slice` has room for two beside the node's.
-const HELPER_RESERVATION: [(&str, &str); 2] = [("memory.min", "32M"), ("cpu.weight", "1000")];
-
-/// Gives a group of revoada's helpers memory that the kernel does not reclaim, and the node's processor weight.
-pub fn reserve_for_helpers(group: &Path) {
-    for (file, value) in HELPER_RESERVATION {
-        set(group, file, value);
-    }
-}
-
-/// Writes a file of a group, if it has that. Each version of cgroups has its own, and only with their controllers.
-fn set(group: &Path, file: &str, value: &str) {
-    let file = fs::File::options().write(true).open(group.join(file));
-    let _ = file.and_then(|mut file| file.write_all(value.as_bytes()));
-}
 
 /// Returns true if a line of `/proc/PID/cgroup` names a group inside [`NODE_SLICE`].
 pub fn is_in_slice(line: &str) -> bool {
@@ -94,7 +77,7 @@ impl Demotion {
             let group = top.join(TENANT_GROUP).join(PROGRAMS_GROUP);
             fs::create_dir_all(&group).ok()?;
             // A kubelet reads the usage of its own group.
-            set(&top.join(TENANT_GROUP), "cgroup.subtree_control", "+memory +cpu");
+            let _ = cgroup::set(&top.join(TENANT_GROUP), "cgroup.subtree_control", "+memory +cpu");
             CString::new(group.join("cgroup.procs").into_os_string().into_vec()).ok()
         };
         Self {

@@ -4,6 +4,7 @@
 
 pub mod durable_file;
 pub mod file_stamp;
+pub mod helper;
 pub mod ipv6_table;
 pub mod mount_table;
 pub mod process_stat;

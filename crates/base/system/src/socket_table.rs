@@ -115,7 +115,8 @@ mod tests {
         assert!(listens_on(&[pid], address.port()) && !listens_on(&[], address.port()));
         let owner = port_owner(address).unwrap();
         assert!(owner.ends_with(&format!("(pid {pid})")), "{owner}");
-        drop(listener);
+        // The child of another test may have a copy for a moment.
+        rustix::net::shutdown(&listener, rustix::net::Shutdown::Read).unwrap();
         assert_ne!(find(), Some(found));
     }
 

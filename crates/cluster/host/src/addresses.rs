@@ -312,9 +312,9 @@ mod tests {
     #[cfg(target_endian = "little")]
     fn a_lone_node_has_the_address_of_the_default_route_before_others() {
         let routes = "Iface\tDestination\tGateway\tFlags\n\
-                      cni0\t0000F40A\t00000000\t0001\n\
-                      eth1\t0000630A\t00000000\t0001\n\
-                      eth0\t00000000\t0100000A\t0003\n";
+                      cni0\t0000F40A\t00000000\t0001\t0\t0\t0\t00000000\t0\t0\t0\n\
+                      eth1\t0000630A\t00000000\t0001\t0\t0\t0\t00000000\t0\t0\t0\n\
+                      eth0\t00000000\t0100000A\t0003\t0\t0\t0\t00000000\t0\t0\t0\n";
         let found = neighbours(&route_table::parse(routes), |interface| interface == "cni0");
         assert_eq!(found, [Ipv4Addr::new(10, 0, 0, 1), Ipv4Addr::new(10, 99, 0, 1)]);
     }

@@ -4,11 +4,11 @@
 //! write. With v1 it has one below the node's for each controller that it needs. A node that can create none runs tasks
 //! without. Rejected: scopes of systemd, which not every machine has.
 
-use std::fs::{self, OpenOptions};
-use std::io::{self, Write as _};
+use std::fs;
 use std::path::{Path, PathBuf};
 
-use revoada_supervise::reservation::{self, NODE_SLICE, TENANT_GROUP};
+use revoada_supervise::reservation::{self, TENANT_GROUP};
+use revoada_system::helper::cgroup::{NODE_SLICE, set};
 use rustix::process::{Pid, Signal, kill_process};
 
 /// The mount point of cgroups.
@@ -25,12 +25,6 @@ pub(crate) struct CgroupLimits {
     pub cpu_mhz: u64,
     /// Its memory; none for no limit.
     pub memory_mb: Option<u64>,
-}
-
-/// Writes a file of a group.
-fn set(group: &Path, file: &str, value: &str) -> io::Result<()> {
-    let mut file = OpenOptions::new().write(true).open(group.join(file))?;
-    file.write_all(value.as_bytes())
 }
 
 fn is_unified() -> bool {
@@ -137,35 +131,6 @@ fn settings(limits: CgroupLimits) -> Vec<(&'static str, u64)> {
         ]);
     }
     files
-}
-
-/// Moves this process, which has one thread, into a group.
-pub(crate) fn join(group: &Path) -> io::Result<()> {
-    // With v1, moving one thread does not wait for a lock of the whole machine.
-    set(group, "tasks", "0").or_else(|_| set(group, "cgroup.procs", "0"))
-}
-
-/// Moves this process out of its node's systemd service, all of whose processes are killed when it restarts.
-pub(crate) fn leave_service() {
-    let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    if !groups.lines().any(|line| line.contains(".service")) {
-        return;
-    }
-    for hierarchy in ["", "unified", "systemd"].map(|name| Path::new(ROOT).join(name)) {
-        let group = hierarchy.join(NODE_SLICE).join("supervisors");
-        if hierarchy.join("cgroup.procs").exists() && fs::create_dir_all(&group).is_ok() {
-            reservation::reserve_for_helpers(&group);
-            let _ = join(&group);
-        }
-    }
-}
-
-/// Creates a group of helpers with cgroup v2, by its path from the top, and gives it their reservation.
-pub(crate) fn reserve_for(path: &str) {
-    let group = Path::new(ROOT).join(path);
-    if is_unified() && fs::create_dir_all(&group).is_ok() {
-        reservation::reserve_for_helpers(&group);
-    }
 }
 
 /// Returns a group and those below it, parents first.

@@ -15,13 +15,14 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
 use revoada_supervise::reservation::{Demotion, Tenant};
+use revoada_system::helper;
 use rustix::process::{Gid, Pid, Signal, Uid, WaitOptions, waitpid};
 use rustix::thread::{self, CapabilitySet, CapabilitySets};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::root::RootMount;
 pub(crate) use self::users::{NOBODY, TaskUser};
-use crate::{cgroups, system};
+use crate::system;
 
 /// The start of each variable that `revoada task enter` gives to its command. With it, `LD_PRELOAD` means nothing to
 /// the helper.
@@ -85,7 +86,7 @@ impl TaskConfinement {
 
     fn join_cgroups(&self) -> Result<(), String> {
         for group in &self.cgroups {
-            match cgroups::join(group) {
+            match helper::cgroup::join(group) {
                 // Only a task with its own root has limits.
                 Err(error) if self.root.is_some() => return Err(format!("cannot join the cgroup {group:?}: {error}")),
                 _ => {}
@@ -164,7 +165,7 @@ impl TaskConfinement {
             let link = |pid: &str| std::fs::read_link(format!("/proc/{pid}/ns/mnt")).ok();
             let has_own_mounts = self.user.is_some() && link(pid) != link("self");
             self.join(has_own_mounts.then(|| open("mnt")).transpose()?.as_slice())?;
-            system::reset_signals();
+            helper::signals::reset_signals();
             let error = command.exec();
             return Err(format!("cannot run {:?}: {error}", command.get_program()));
         }
@@ -172,7 +173,7 @@ impl TaskConfinement {
         thread::move_into_link_name_space(open("pid")?.as_fd(), None)
             .map_err(|error| format!("cannot enter the task's PID namespace: {error}"))?;
         // The keys of a terminal are meant for the command.
-        let _signals = system::receive_signals(&[Signal::INT, Signal::QUIT, Signal::TSTP]);
+        let _signals = helper::signals::receive_signals(&[Signal::INT, Signal::QUIT, Signal::TSTP]);
         let child = system::spawn(command, Box::new(move || self.join(&namespaces)))?;
         let status = waitpid(Some(child), WaitOptions::empty()).ok().flatten();
         let code = status.and_then(|(_, status)| status.exit_status().or(status.terminating_signal().map(|n| 128 + n)));
@@ -182,7 +183,7 @@ impl TaskConfinement {
 
 /// Runs `revoada task enter PID CONFINEMENT PROGRAM ARGUMENTS…`.
 pub(crate) fn enter_main(arguments: &[OsString]) -> ExitCode {
-    system::close_inherited();
+    helper::close_inherited();
     let run = || {
         let [pid, confinement, program, arguments @ ..] = arguments else {
             return Err("no command was given".to_owned());

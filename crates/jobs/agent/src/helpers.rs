@@ -8,38 +8,25 @@ use std::process::{Command, ExitCode};
 
 use revoada_core::error::ErrorChain;
 use revoada_supervise::reservation::{Demotion, Tenant};
+use revoada_system::helper::cgroup;
 
 use crate::supervisor::{self, guard, halt};
-use crate::{backup, cgroups, confinement, containers, folders};
+use crate::{backup, confinement, containers, folders};
 use crate::{mirrors, network, volumes};
 
-/// Runs the hidden command `revoada task`: a supervisor or another process of the agent. Call it before any thread is
-/// started, and before any file is opened: it closes all descriptors but the standard three.
+/// Runs a supervisor or another process of the agent, by the arguments behind `revoada task`. Call it before any thread is
+/// started, and before any file is opened: most of them close all descriptors but the standard three.
 pub fn helper_main(arguments: &[OsString]) -> ExitCode {
     let (name, rest) = arguments.split_first().unzip();
     let result = match (name.and_then(|name| name.to_str()), rest.unwrap_or_default()) {
         (Some("network"), rest) => return network::holder_main(rest),
         (Some("gateway"), [folder]) => network::lender::lender_main(folder.as_ref()),
-        (Some("mirror"), rest) => {
-            cgroups::leave_service();
-            cgroups::reserve_for(revoada_mirror_engine::ENGINE_CGROUP);
-            return revoada_mirror_engine::engine_main(rest);
-        }
         (Some("rules-trial"), []) => return network::rules_trial::main(),
         (Some("hosts"), []) => writeln!(io::stdout(), "{}", network::holder::describe()),
-        (Some("detached"), [program, rest @ ..]) => {
-            cgroups::leave_service();
-            Err(Command::new(program).args(rest).exec())
-        }
         (Some("tenant"), [program, rest @ ..]) => {
-            cgroups::leave_service();
+            cgroup::leave_service();
             Demotion::of(Tenant::Program).apply();
             Err(Command::new(program).args(rest).exec())
-        }
-        (Some("switch"), rest) => {
-            crate::system::close_inherited();
-            cgroups::leave_service();
-            return revoada_switch::switch_main(rest);
         }
         (Some("enter"), rest) => return confinement::enter_main(rest),
         (Some("supervise"), [folder]) => supervisor::supervise_main(folder.as_ref()),

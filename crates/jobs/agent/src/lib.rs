@@ -50,10 +50,7 @@ mod start_queue;
 mod subprocess;
 mod supervisor;
 mod switch_feed;
-#[expect(
-    unsafe_code,
-    reason = "fork, signal masks and inherited descriptors have no safe form"
-)]
+#[expect(unsafe_code, reason = "fork and the attributes of mounts have no safe form")]
 mod system;
 mod task;
 mod task_paths;

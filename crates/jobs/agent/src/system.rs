@@ -4,85 +4,15 @@
 //! `fork`. Rejected: a second program between the supervisor and the task, which would run as root with the task's
 //! environment.
 
-use std::fs::{self, File};
 use std::io::{self, Read as _, Write as _};
-use std::mem::MaybeUninit;
-use std::os::fd::{AsRawFd as _, BorrowedFd, FromRawFd as _, OwnedFd};
+use std::os::fd::{AsRawFd as _, BorrowedFd};
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
-use std::ptr;
 
+use revoada_system::helper::signals::reset_signals;
+use revoada_system::helper::{close_inherited, unshare};
 use rustix::process::{Pid, Signal, set_parent_process_death_signal};
 use rustix::thread::UnshareFlags;
-
-/// The highest number of a signal.
-const SIGNAL_MAX: i32 = 64;
-
-/// Closes all descriptors but the standard three. Call it before the process opens any.
-pub(crate) fn close_inherited() {
-    let open = fs::read_dir("/proc/self/fd").into_iter().flatten().flatten();
-    let numbers: Vec<i32> = open
-        .filter_map(|file| file.file_name().to_str()?.parse().ok())
-        .collect();
-    for number in numbers.into_iter().filter(|number| *number > 2) {
-        // SAFETY: no value that is used again owns the descriptor.
-        unsafe { libc::close(number) };
-    }
-}
-
-/// Blocks exactly these signals, and returns their set.
-fn block(signals: &[Signal]) -> libc::sigset_t {
-    let mut set = MaybeUninit::uninit();
-    // SAFETY: `sigemptyset` initializes the set, which the other calls only use while they run.
-    unsafe {
-        libc::sigemptyset(set.as_mut_ptr());
-        for signal in signals {
-            libc::sigaddset(set.as_mut_ptr(), signal.as_raw());
-        }
-        libc::sigprocmask(libc::SIG_SETMASK, set.as_ptr(), ptr::null_mut());
-        set.assume_init()
-    }
-}
-
-/// Blocks these signals, and returns a descriptor from which they are read instead (signalfd(2)).
-pub(crate) fn receive_signals(signals: &[Signal]) -> io::Result<File> {
-    let set = block(signals);
-    // SAFETY: the default action runs no code of this process, and the new descriptor has no other owner.
-    unsafe {
-        // An ignored SIGCHLD is inherited, and would discard the exit codes of children.
-        libc::signal(libc::SIGCHLD, libc::SIG_DFL);
-        match libc::signalfd(-1, &set, libc::SFD_CLOEXEC | libc::SFD_NONBLOCK) {
-            -1 => Err(io::Error::last_os_error()),
-            number => Ok(OwnedFd::from_raw_fd(number).into()),
-        }
-    }
-}
-
-/// Returns the number of the next signal from [`receive_signals`], if one has arrived.
-pub(crate) fn next_signal(mut signals: &File) -> Option<i32> {
-    let mut info = [0; size_of::<libc::signalfd_siginfo>()];
-    signals.read_exact(&mut info).ok()?;
-    info.first_chunk().copied().map(i32::from_ne_bytes)
-}
-
-/// Gives all signals their default action, and blocks none.
-pub(crate) fn reset_signals() {
-    // Not by the C library, which refuses the two signals that its own `posix_spawn` leaves ignored.
-    let (default, mask_bytes) = ([0_u64; 4], size_of::<u64>());
-    for signal in 1..=SIGNAL_MAX {
-        // SAFETY: a `struct sigaction` of zeros is the default action, which runs no code of this process.
-        unsafe {
-            libc::syscall(
-                libc::SYS_rt_sigaction,
-                signal,
-                default.as_ptr(),
-                ptr::null::<u64>(),
-                mask_bytes,
-            )
-        };
-    }
-    block(&[]);
-}
 
 /// Starts a child that the kernel kills when this process ends. `prepare` runs in the child, before it becomes the
 /// program. The caller reaps it.
@@ -116,17 +46,10 @@ pub(crate) fn spawn(
     })
 }
 
-/// Moves this process to new namespaces.
-pub(crate) fn unshare(namespaces: UnshareFlags) -> io::Result<()> {
-    // SAFETY: the table of descriptors stays shared.
-    Ok(unsafe { rustix::thread::unshare_unsafe(namespaces - UnshareFlags::FILES) }?)
-}
-
 /// Puts all further children into a new PID namespace. Its first process only reaps orphans, and ends with this
 /// process; the kernel then kills all others. A task as the first process would ignore each signal that it does not
 /// handle.
 pub(crate) fn start_pid_namespace() -> io::Result<()> {
-    use std::io::{Read as _, Write as _};
     let (mut reader, mut writer) = io::pipe()?;
     unshare(UnshareFlags::NEWPID)?;
     // SAFETY: this process has one thread, and the child never returns to the owners of the descriptors that it closes.

@@ -4,12 +4,10 @@ use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 use std::time::Duration;
 
-use revoada_system::unix_socket;
+use revoada_system::{helper, unix_socket};
 use rustix::process::{Signal, kill_process};
-use tokio::process::Command;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::protocol::{KeeperReport, KeeperRequest, SOCKET_FILE, read_message, write_message};
@@ -61,19 +59,14 @@ impl KeeperCommand {
     /// Starts a keeper, and sends it its first request.
     pub(crate) async fn start(&self, folder: &Path, request: &KeeperRequest) -> io::Result<KeeperReport> {
         let (log, deadline) = (folder.join(LOG_FILE), Instant::now() + START_TIMEOUT);
-        let mut command = Command::new(&self.program);
-        command.args(&self.arguments).arg(folder).current_dir("/");
-        command
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(File::create(&log)?);
-        // Ctrl-C is meant for the node only.
-        let mut keeper = command.process_group(0).spawn()?;
+        let mut command = helper::command(&self.program);
+        command.args(&self.arguments).arg(folder).stderr(File::create(&log)?);
+        let mut keeper = helper::spawn_detached(command)?;
         while Instant::now() < deadline {
             if let Some(report) = ask(folder, request).await? {
                 return Ok(report);
             }
-            if let Some(status) = keeper.try_wait()? {
+            if let Some(status) = keeper.take_exit() {
                 let output = fs::read_to_string(&log).unwrap_or_default();
                 return Err(io::Error::other(format!(
                     "it has ended ({status}): {}",
@@ -82,7 +75,7 @@ impl KeeperCommand {
             }
             sleep(START_POLL_INTERVAL).await;
         }
-        keeper.kill().await?;
+        keeper.kill().await;
         Err(io::ErrorKind::TimedOut.into())
     }
 }

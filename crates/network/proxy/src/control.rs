@@ -5,14 +5,12 @@
 //! pinned, and [`ControlRequest::Hello`] and SIGTERM mean the same in every version.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, IoSlice, IoSliceMut};
-use std::mem::MaybeUninit;
+use std::io::{self, IoSlice};
 use std::os::fd::{BorrowedFd, OwnedFd};
 use std::path::Path;
 use std::sync::Arc;
 
-use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags};
-use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags};
+use revoada_system::helper;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, Interest};
@@ -149,20 +147,7 @@ impl ControlConnection {
     pub(crate) async fn send(&mut self, message: &impl Serialize, socket: Option<BorrowedFd<'_>>) -> io::Result<()> {
         let json = serde_json::to_vec(message)?;
         let length = checked_length(json.len())?.to_be_bytes();
-        let send_length = || {
-            let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
-            let mut control = SendAncillaryBuffer::new(&mut space);
-            if socket.is_some() {
-                control.push(SendAncillaryMessage::ScmRights(socket.as_slice()));
-            }
-            let bytes = [IoSlice::new(&length)];
-            Ok(rustix::net::sendmsg(
-                &self.0,
-                &bytes,
-                &mut control,
-                SendFlags::NOSIGNAL,
-            )?)
-        };
+        let send_length = || helper::send_with_descriptor(&self.0, &[IoSlice::new(&length)], socket);
         let sent = self.0.async_io(Interest::WRITABLE, send_length).await?;
         self.0.write_all(&length[sent..]).await?;
         self.0.write_all(&json).await
@@ -189,21 +174,11 @@ fn checked_length(bytes: usize) -> io::Result<u32> {
 
 /// Reads one byte, and the socket that comes with it.
 pub(crate) async fn receive_byte(stream: &UnixStream) -> io::Result<Received<u8>> {
-    let receive = || {
-        let (mut byte, mut space) = ([0], [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))]);
-        let mut control = RecvAncillaryBuffer::new(&mut space);
-        let flags = RecvFlags::CMSG_CLOEXEC;
-        if rustix::net::recvmsg(stream, &mut [IoSliceMut::new(&mut byte)], &mut control, flags)?.bytes == 0 {
-            return Err(io::ErrorKind::UnexpectedEof.into());
-        }
-        let socket = control.drain().find_map(|message| match message {
-            RecvAncillaryMessage::ScmRights(mut sockets) => sockets.next(),
-            _ => None,
-        });
-        Ok(Received {
-            message: byte[0],
-            socket,
-        })
-    };
-    stream.async_io(Interest::READABLE, receive).await
+    let mut byte = [0];
+    let receive = || helper::receive_with_descriptor(stream, &mut byte);
+    let socket = stream.async_io(Interest::READABLE, receive).await?.descriptor;
+    Ok(Received {
+        message: byte[0],
+        socket,
+    })
 }

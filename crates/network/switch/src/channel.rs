@@ -1,15 +1,12 @@
 //! Unix sockets that keep the bounds of messages and pass descriptors. No call here blocks.
 
-use std::io::{self, IoSlice, IoSliceMut};
-use std::mem::MaybeUninit;
+use std::io::{self, IoSlice};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::Path;
 
+use revoada_system::helper;
 use revoada_system::unix_socket::ShortSocketPath;
-use rustix::net::{
-    AddressFamily, RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage,
-    SendFlags, SocketAddrUnix, SocketFlags, SocketType, sockopt,
-};
+use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType, sockopt};
 
 /// The connections that may wait for a listener.
 const BACKLOG: i32 = 128;
@@ -52,27 +49,10 @@ pub(crate) fn set_send_buffer(socket: impl AsFd, bytes: usize) {
 
 /// Sends one message that consists of these parts.
 pub(crate) fn send(socket: impl AsFd, parts: &[IoSlice<'_>], descriptor: Option<BorrowedFd<'_>>) -> io::Result<()> {
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
-    let mut control = SendAncillaryBuffer::new(&mut space);
-    if descriptor.is_some() {
-        control.push(SendAncillaryMessage::ScmRights(descriptor.as_slice()));
-    }
-    rustix::net::sendmsg(socket, parts, &mut control, SendFlags::NOSIGNAL | SendFlags::DONTWAIT)?;
-    Ok(())
+    helper::send_with_descriptor(socket, parts, descriptor).map(drop)
 }
 
 /// Receives one message, and returns its length and its descriptor. The end of the connection is an error.
 pub(crate) fn receive(socket: impl AsFd, buffer: &mut [u8]) -> io::Result<(usize, Option<OwnedFd>)> {
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
-    let mut control = RecvAncillaryBuffer::new(&mut space);
-    let flags = RecvFlags::CMSG_CLOEXEC | RecvFlags::DONTWAIT;
-    let received = rustix::net::recvmsg(socket, &mut [IoSliceMut::new(buffer)], &mut control, flags)?;
-    let descriptor = control.drain().find_map(|message| match message {
-        RecvAncillaryMessage::ScmRights(mut descriptors) => descriptors.next(),
-        _ => None,
-    });
-    match received.bytes {
-        0 => Err(io::ErrorKind::UnexpectedEof.into()),
-        length => Ok((length, descriptor)),
-    }
+    helper::receive_with_descriptor(socket, buffer).map(|received| (received.length, received.descriptor))
 }

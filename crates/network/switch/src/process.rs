@@ -4,21 +4,21 @@
 //! while the node is down. The monitor keeps the node's user, because a new switch has to read the folder and reach the
 //! holders. The switch becomes `nobody` before it reads a packet.
 //!
-//! Each of them locks a file, and the kernel names the owner of a lock. Rejected: files with process ids, which go stale.
+//! Each of them locks a file, and the kernel names the owner of a lock.
 
 use std::ffi::OsString;
 use std::fs::{File, OpenOptions};
 use std::io::{self, ErrorKind};
-use std::os::fd::{AsFd as _, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
-use std::process::{Command, ExitCode, Stdio};
+use std::process::{Command, ExitCode};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use revoada_system::helper;
 use rustix::fs::FlockOperation;
-use rustix::process::{self, FlockType, Gid, Pid, Resource, Signal, Uid};
-use rustix::thread::{self, CapabilitySet, CapabilitySets};
+use rustix::process::{self, FlockType, Pid, Signal};
 
 use crate::forwarder::Forwarder;
 use crate::protocol::{PROTOCOL_VERSION, SwitchLaunch};
@@ -37,8 +37,6 @@ const MONITOR_LOCK_FILE: &str = "monitor.lock";
 const SWITCH_LOCK_FILE: &str = "switch.lock";
 /// The last argument of the switch, which the monitor lacks.
 const FORWARD: &str = "forward";
-/// The id of the user `nobody` and of its group.
-const NOBODY: u32 = 65_534;
 /// The nice value of the switch. All containers of the node wait while it does.
 const PRIORITY: i32 = -10;
 /// The shortest time between two starts by the monitor.
@@ -47,7 +45,7 @@ const START_INTERVAL: Duration = Duration::from_millis(100);
 const KILL_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// Runs the hidden command `revoada task switch FOLDER`, with the arguments behind `switch`. The standard input is the
-/// listener of the control socket. Call it before any thread is started.
+/// listener of the control socket. Call it before any thread is started, and before any file is opened.
 pub fn switch_main(arguments: &[OsString]) -> ExitCode {
     let result = match arguments {
         [folder] => monitor(folder.as_ref()),
@@ -80,8 +78,7 @@ fn lock_owner(path: &Path) -> io::Result<Option<Pid>> {
 }
 
 fn monitor(folder: &Path) -> io::Result<()> {
-    let _ = process::setsid();
-    let _ = thread::set_name(c"revoada-monitor");
+    helper::detach(c"revoada-monitor");
     let _lock = lock(&folder.join(MONITOR_LOCK_FILE))?;
     let mut arguments = std::env::args_os();
     // This program, even if its file has been replaced.
@@ -99,43 +96,26 @@ fn monitor(folder: &Path) -> io::Result<()> {
 }
 
 fn forward(folder: &Path) -> io::Result<()> {
-    let _ = thread::set_name(c"revoada-switch");
+    let _ = rustix::thread::set_name(c"revoada-switch");
     let _lock = lock(&folder.join(SWITCH_LOCK_FILE))?;
     let monitor = process::getppid();
     if lock_owner(&folder.join(MONITOR_LOCK_FILE))? != monitor {
         // `end_switch` has killed the monitor, and may have missed this process.
         return Ok(());
     }
-    let mut files = process::getrlimit(Resource::Nofile);
-    files.current = files.maximum;
-    let _ = process::setrlimit(Resource::Nofile, files);
+    helper::raise_descriptor_limit();
     let launch: SwitchLaunch = serde_json::from_slice(&std::fs::read(folder.join(LAUNCH_FILE))?)?;
     if launch.protocol != PROTOCOL_VERSION {
         return Err(io::Error::other(
             "the program's file has another version than the node: restart the node",
         ));
     }
-    let listener = io::stdin().as_fd().try_clone_to_owned()?;
+    let listener = helper::inherited_listener()?;
     let forwarder = Forwarder::start(launch, SwitchKey::read(folder)?, journal::read(folder), listener)?;
-    give_up_privileges();
-    forwarder.run(|| process::getppid() == monitor)
-}
-
-/// Each step fails for a user without privileges, and some do in a user namespace that has no `nobody`.
-fn give_up_privileges() {
+    // This fails for a user without privileges.
     let _ = process::setpriority_process(None, PRIORITY);
-    // The process has one thread, so these calls change all of it.
-    let (user, group) = (Uid::from_raw(NOBODY), Gid::from_raw(NOBODY));
-    let _ = thread::set_thread_groups(&[]);
-    let _ = thread::set_thread_res_gid(group, group, group);
-    let _ = thread::set_thread_res_uid(user, user, user);
-    let none = CapabilitySets {
-        effective: CapabilitySet::empty(),
-        permitted: CapabilitySet::empty(),
-        inheritable: CapabilitySet::empty(),
-    };
-    let _ = thread::set_capabilities(None, none);
-    let _ = thread::set_no_new_privs(true);
+    helper::become_nobody()?;
+    forwarder.run(|| process::getppid() == monitor)
 }
 
 /// Kills the switch with this folder, if one runs, and waits for that. It blocks.
@@ -166,13 +146,8 @@ pub(crate) fn prepare(program: &Path, folder: &Path, launch: &SwitchLaunch) -> i
         .append(true)
         .open(folder.join(LOG_FILE))?;
     let listener = channel::listen(&folder.join(SOCKET_FILE))?;
-    let mut command = Command::new(program);
-    command
-        .args(["task", "switch"])
-        .arg(folder)
-        .env_clear()
-        .current_dir("/");
-    command.stdin(listener).stdout(Stdio::null()).stderr(log);
+    let mut command = helper::command(program);
+    command.args(["task", "switch"]).arg(folder).stdin(listener).stderr(log);
     Ok((command, channel::connect(&folder.join(SOCKET_FILE))?))
 }
 

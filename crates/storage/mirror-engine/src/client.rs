@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use revoada_mirror::CopyRole;
 use revoada_system::durable_file::{self, FileReaders};
-use revoada_system::{task, unix_socket};
+use revoada_system::{helper, task, unix_socket};
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::process::Command;
 
@@ -209,31 +209,25 @@ impl CopyEngine {
     /// The machine cannot mount a volume.
     pub async fn run_trial(&self) -> Result<(), EngineError> {
         task::blocking(check_machine).await?;
-        let mut command = self.command("trial");
-        command
-            .stdin(Stdio::piped())
-            .stdout(Stdio::null())
-            .stderr(Stdio::piped());
+        let mut command = Command::from(self.command("trial"));
+        command.stdin(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().doing("start the trial")?;
         let _lifeline = child.stdin.take();
         exit_code("trial", &child.wait_with_output().await?).map(drop)
     }
 
-    fn command(&self, name: &str) -> Command {
-        let mut command = Command::new(&self.program);
+    fn command(&self, name: &str) -> std::process::Command {
+        let mut command = helper::command(&self.program);
         command.args(["task", "mirror", name]).arg(&self.folder);
-        command.env_clear().env("PATH", ext4::search_path()).current_dir("/");
+        command.env("PATH", ext4::search_path());
         command
     }
 
     /// Runs a helper to its end, and returns its exit code.
     async fn helper(&self, name: &str) -> Result<u8, EngineError> {
-        let output = self
-            .command(name)
-            .stdin(Stdio::null())
-            .output()
-            .await
-            .doing("start a helper")?;
+        let mut command = Command::from(self.command(name));
+        command.stderr(Stdio::piped());
+        let output = command.output().await.doing("start a helper")?;
         exit_code(name, &output)
     }
 
@@ -254,9 +248,8 @@ impl CopyEngine {
         // allocator would have to clear memory that it uses again. The value is in KiB.
         command.env("MIMALLOC_ARENA_MAX_OBJECT_SIZE", "8192");
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(log.await?);
-        let mut child = command.spawn().doing("start the engine")?;
-        let pipes = child.stdin.take().zip(child.stdout.take());
-        tokio::spawn(async move { child.wait().await });
+        let engine = helper::spawn_detached(command).doing("start the engine")?;
+        let pipes = engine.input.zip(engine.output);
         let started = async {
             let (mut input, output) = pipes.ok_or(io::ErrorKind::BrokenPipe)?;
             input.write_all(&control::line(orders)).await?;

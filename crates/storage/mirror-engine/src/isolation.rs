@@ -4,16 +4,19 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use revoada_system::helper::{self, cgroup};
 use revoada_system::mount_table::MountTable;
 use rustix::mm::MlockAllFlags;
 use rustix::mount::{MountFlags, MountPropagationFlags, UnmountFlags};
+use rustix::thread::UnshareFlags;
 
 use crate::error::Doing as _;
-use crate::{ext4, folder, system};
+use crate::{ext4, folder};
 
-const CGROUPS: &str = "/sys/fs/cgroup";
-/// The cgroup of all engines, from the top of the hierarchy.
-pub const ENGINE_CGROUP: &str = "revoada.slice/mirrors";
+/// The hierarchy of memory with cgroup v1.
+const MEMORY_CGROUPS: &str = "/sys/fs/cgroup/memory";
+/// The cgroup of all engines, in the node's slice.
+const ENGINE_CGROUP: &str = "mirrors";
 /// Every write passes several threads of two engines. On a busy machine, each would otherwise wait for its turn. With
 /// the cpu controller of cgroup v2, only the weights of [`ENGINE_CGROUP`] and of its slice count against other groups.
 const NICENESS: i32 = -10;
@@ -24,8 +27,6 @@ const SYSTEM_FOLDERS: [&str; 10] = [
 
 /// Isolates this process, which has one thread. `folder` has no links.
 pub(crate) fn isolate(folder: &Path) -> io::Result<()> {
-    let _ = rustix::process::setsid();
-    let _ = rustix::thread::set_name(c"revoada-mirror");
     join_cgroups();
     isolate_mounts(folder)?;
     // A container may lack the capabilities for these. The engine then works, but not under any pressure.
@@ -40,27 +41,17 @@ pub(crate) fn isolate(folder: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Moves to a group without tasks and limits, and out of the node's systemd service, which is killed when it restarts.
+/// Moves to a group without tasks and limits.
 /// In a task's group, a page fault of the engine would wait for writeback that only the engine can complete.
 fn join_cgroups() {
-    let (root, own) = (
-        Path::new(CGROUPS),
-        fs::read_to_string("/proc/self/cgroup").unwrap_or_default(),
-    );
-    let mut hierarchies = vec![root.to_owned()];
-    if own.contains(".service") {
-        hierarchies.extend(["unified", "systemd"].map(|name| root.join(name)));
-    }
-    hierarchies.retain(|hierarchy| hierarchy.join("cgroup.procs").exists());
-    let mut groups: Vec<PathBuf> = hierarchies.iter().map(|top| top.join(ENGINE_CGROUP)).collect();
+    cgroup::move_to(ENGINE_CGROUP);
     // With cgroup v1, the groups of tasks are below the node's, too.
+    let own = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     let memory = own.lines().find_map(|line| line.split_once(":memory:/"));
-    let memory = memory
-        .map(|(_, path)| root.join("memory").join(path))
-        .filter(|group| group.exists());
-    groups.extend(memory.map(|group| group.join("revoada-mirrors")));
-    for group in groups {
-        drop(fs::create_dir_all(&group).and_then(|()| fs::write(group.join("cgroup.procs"), "0")));
+    let memory = memory.map(|(_, path)| Path::new(MEMORY_CGROUPS).join(path));
+    if let Some(parent) = memory.filter(|group| group.exists()) {
+        let group = parent.join("revoada-mirrors");
+        drop(fs::create_dir_all(&group).and_then(|()| cgroup::join(&group)));
     }
 }
 
@@ -79,7 +70,7 @@ pub(crate) fn isolate_mounts(folder: &Path) -> io::Result<()> {
 /// A new namespace begins with copies of all mounts. A copy of a volume's ext4 would keep it mounted after the node has
 /// unmounted it. And the last user of that mount has to flush it when it exits, through an engine that may be itself.
 pub(crate) fn leave_mounts(folder: &Path) -> io::Result<()> {
-    system::unshare_mounts()?;
+    helper::unshare(UnshareFlags::NEWNS)?;
     rustix::mount::mount_change("/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC)?;
     let programs = ext4::PROGRAMS.iter().filter_map(|name| ext4::find(name));
     let mut needed: Vec<PathBuf> = programs

@@ -43,6 +43,5 @@ pub use self::error::EngineError;
 pub use self::fencing::abort;
 pub use self::folder::image_path;
 pub use self::header_file::read_header;
-pub use self::isolation::ENGINE_CGROUP;
 pub use self::mounting::stop_blocking;
 pub use self::program::engine_main;

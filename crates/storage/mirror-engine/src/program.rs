@@ -5,8 +5,10 @@ use std::io::{self, Write as _};
 use std::path::Path;
 use std::process::ExitCode;
 
+use revoada_system::helper;
+
 use crate::mounting::{self, MountOutcome};
-use crate::{engine, system, trial};
+use crate::{engine, trial};
 
 /// The exit code of the helper `mount` for [`MountOutcome::OpenAgain`].
 pub(crate) const OPEN_AGAIN: u8 = 3;
@@ -14,12 +16,18 @@ pub(crate) const OPEN_AGAIN: u8 = 3;
 /// Runs `revoada task mirror ARGUMENTS`. Call it before any thread is started, and before any file is opened: it closes
 /// all descriptors but the standard three.
 pub fn engine_main(arguments: &[OsString]) -> ExitCode {
-    system::close_inherited();
     let done = |()| ExitCode::SUCCESS;
     let (command, folder) = match arguments {
         [command, folder] => (command.to_str(), Path::new(folder)),
         _ => (None, Path::new("")),
     };
+    if command == Some("serve") {
+        helper::detach(c"revoada-mirror");
+    } else {
+        helper::close_inherited();
+        // A restart of the node must not cut a mount or a check of the file system short.
+        helper::cgroup::leave_service();
+    }
     let result = match command {
         Some("serve") => engine::serve(folder).map(done),
         Some("trial") => trial::run(folder).map(done),

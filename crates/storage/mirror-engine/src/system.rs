@@ -1,11 +1,11 @@
-//! The system calls that have no safe form: the ioctls of loop devices, a mount namespace, and waiting for a signal.
+//! The system calls that have no safe form: the ioctls of loop devices, and waiting for a signal.
 //!
 //! Rejected: the program `losetup`. It cannot reach a file in another mount namespace, and it leaks the device if its
 //! caller dies before the mount.
 
 #![allow(unsafe_code, reason = "see above")]
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io;
 use std::mem::MaybeUninit;
 use std::os::fd::AsRawFd as _;
@@ -74,24 +74,6 @@ pub(crate) fn attach_loop_device(backing: &File, block_bytes: u32) -> io::Result
 pub(crate) fn update_capacity(device: &File) -> io::Result<()> {
     // SAFETY: the request has no argument.
     checked(unsafe { libc::ioctl(device.as_raw_fd(), LOOP_SET_CAPACITY, 0) }).map(drop)
-}
-
-/// Moves this process, which has one thread, into a copy of its mount namespace.
-pub(crate) fn unshare_mounts() -> io::Result<()> {
-    // SAFETY: only `CLONE_FILES` could invalidate anything that this process holds.
-    Ok(unsafe { rustix::thread::unshare_unsafe(rustix::thread::UnshareFlags::NEWNS) }?)
-}
-
-/// Closes all descriptors but the standard three. Call it before the process opens any.
-pub(crate) fn close_inherited() {
-    let open = fs::read_dir("/proc/self/fd").into_iter().flatten().flatten();
-    let numbers: Vec<i32> = open
-        .filter_map(|file| file.file_name().to_str()?.parse().ok())
-        .collect();
-    for number in numbers.into_iter().filter(|number| *number > 2) {
-        // SAFETY: no value that is used again owns the descriptor.
-        unsafe { libc::close(number) };
-    }
 }
 
 /// The signals that ask a process to exit.

@@ -168,7 +168,7 @@ impl GuardLink {
         }
         let started = match DetachedProcess::adopt(GUARD, &self.home) {
             Ok(Some(running)) => Ok(running),
-            Ok(None) => self.launch(arguments).await,
+            Ok(None) => self.launch(arguments),
             Err(error) => Err(error),
         };
         match started {
@@ -183,7 +183,7 @@ impl GuardLink {
         }
     }
 
-    async fn launch(&self, arguments: &[&str]) -> io::Result<DetachedProcess> {
+    fn launch(&self, arguments: &[&str]) -> io::Result<DetachedProcess> {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.run)?;
         self.folder.withdraw_release();
         let text = |path: &PathBuf| path.display().to_string();
@@ -201,7 +201,7 @@ impl GuardLink {
             log: &self.log(),
             environment: &[],
         };
-        command.start().await
+        command.start()
     }
 
     fn log(&self) -> PathBuf {
@@ -251,7 +251,7 @@ mod tests {
             log: &link.log(),
             environment: &[],
         };
-        let process = command.start().await.unwrap();
+        let process = command.start().unwrap();
         if let Some(age) = age {
             let mut attempt = link.process.lock().await;
             attempt.process = Some((process, Instant::now() - age));

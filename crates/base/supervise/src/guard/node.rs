@@ -2,7 +2,6 @@
 //! and the note that exists while the node is fenced.
 
 use std::io::{self, ErrorKind};
-use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,14 +9,13 @@ use std::thread::{Builder, sleep};
 
 use parking_lot::Mutex;
 use revoada_core::limits;
-use rustix::process::{Signal, pidfd_send_signal};
-
-use crate::detached;
+use revoada_system::helper::AdoptedProcess;
+use rustix::process::Signal;
 
 /// The contents of both files.
 #[derive(Debug, Clone, Default)]
 pub struct WatchedNode {
-    kubelet: Arc<Mutex<Option<OwnedFd>>>,
+    kubelet: Arc<Mutex<Option<AdoptedProcess>>>,
     is_forgotten: Arc<AtomicBool>,
 }
 
@@ -29,8 +27,8 @@ impl WatchedNode {
         let found = node.clone();
         let watch = move || {
             loop {
-                if let Ok(noted) = detached::noted(&kubelet) {
-                    *found.kubelet.lock() = noted.map(|noted| noted.process);
+                if let Ok(noted) = AdoptedProcess::find(&kubelet) {
+                    *found.kubelet.lock() = noted;
                 }
                 found.is_forgotten.store(is_missing(&note), Ordering::Relaxed);
                 sleep(limits::GUARD_POLL);
@@ -43,8 +41,7 @@ impl WatchedNode {
     /// Kills the kubelet, if it is running.
     pub fn kill_kubelet(&self) {
         if let Some(process) = &*self.kubelet.lock() {
-            // It may have exited.
-            let _ = pidfd_send_signal(process, Signal::KILL);
+            process.signal(Signal::KILL);
         }
     }
 

@@ -21,7 +21,7 @@ pub fn move_to_own_groups(cgroups: &Path) -> io::Result<Vec<PathBuf>> {
             Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),
             _ => {}
         }
-        crate::reservation::reserve_for_helpers(&group);
+        revoada_system::helper::cgroup::reserve_for_helpers(&group);
         // 0 is the process that writes.
         match join(&group, 0) {
             Ok(()) => own.push(group),

@@ -46,7 +46,7 @@ fn freeze(groups: &PodGroups, deadline: Instant) -> io::Result<()> {
 pub(crate) fn main(agent: &Path, limit_ms: &OsString, uids: &[OsString]) -> io::Result<()> {
     let limit = Duration::from_millis(limit_ms.to_string_lossy().parse().map_err(io::Error::other)?);
     let deadline = Instant::now() + limit;
-    crate::cgroups::leave_service();
+    revoada_system::helper::cgroup::leave_service();
     let uids = Vec::from_iter(uids.iter().map(|uid| uid.to_string_lossy())).join("\n");
     let (groups, (closed, is_closed)) = (groups_of(&uids)?, std::sync::mpsc::channel());
     std::fs::write(record_of(agent), &uids)?;

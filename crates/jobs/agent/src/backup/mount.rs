@@ -27,7 +27,7 @@ pub(crate) fn main(access: &OsString, volume: &Path, place: &Path, command: &[Os
         MountFlags::BIND | MountFlags::NOSYMFOLLOW | MountFlags::NODEV | MountFlags::NOSUID | MountFlags::NOEXEC;
     flags.set(MountFlags::RDONLY, access != WRITE);
     let mount = || {
-        crate::system::unshare(UnshareFlags::NEWNS)?;
+        revoada_system::helper::unshare(UnshareFlags::NEWNS)?;
         mount_change("/", MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC)?;
         mount_bind(volume, place)?;
         io::Result::Ok(mount_remount(place, flags, "")?)

@@ -159,7 +159,7 @@ async fn resume(engine: &EngineClient, containers: &[&str], record: &Path) -> Re
 pub(crate) fn main(agent_folder: &Path, limit_ms: &OsString, containers: &[OsString]) -> io::Result<()> {
     let limit = Duration::from_millis(limit_ms.to_string_lossy().parse().map_err(io::Error::other)?);
     let deadline = Instant::now() + limit;
-    crate::cgroups::leave_service();
+    revoada_system::helper::cgroup::leave_service();
     let engine = EngineClient::recorded(agent_folder).ok_or(io::ErrorKind::NotFound)?;
     let containers: Vec<String> = containers
         .iter()

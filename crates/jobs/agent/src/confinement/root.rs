@@ -53,7 +53,7 @@ pub(crate) struct RootMount {
 
 /// Gives this process mounts of its own. Those of the machine still reach it, but none the other way.
 fn separate(others: UnshareFlags) -> io::Result<()> {
-    system::unshare(UnshareFlags::NEWNS | others)?;
+    revoada_system::helper::unshare(UnshareFlags::NEWNS | others)?;
     Ok(mount::mount_change(
         "/",
         MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC,

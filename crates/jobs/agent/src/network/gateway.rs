@@ -15,7 +15,7 @@ use revoada_net::byte_stream::ByteStream;
 use revoada_net::listener;
 use revoada_scheduler::{NetworkView, PortProtocol, WorkId};
 use revoada_system::{task, unix_socket};
-use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader, Interest};
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -68,7 +68,7 @@ impl NodeGateway {
         let borrowing = async {
             let mut stream = unix_socket::connect(&self.file(lender::AGENT_SOCKET_FILE)).await?;
             stream.write_all(&protocol.name().as_bytes()[..1]).await?;
-            stream.async_io(Interest::READABLE, || receive_socket(&stream)).await
+            receive_socket(&stream).await
         };
         let socket = tokio::time::timeout(DIAL_TIME, borrowing).await??;
         socket.ok_or_else(|| io::Error::other("the node has too many open files"))

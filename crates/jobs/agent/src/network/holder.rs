@@ -6,10 +6,9 @@
 
 use std::collections::BTreeMap;
 use std::fs::Permissions;
-use std::io::{self, BufRead as _, BufReader, IoSlice, IoSliceMut, Read as _, Write as _};
-use std::mem::MaybeUninit;
+use std::io::{self, BufRead as _, BufReader, IoSlice, Read as _, Write as _};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
-use std::os::fd::{AsFd as _, OwnedFd};
+use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
@@ -18,11 +17,9 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use revoada_scheduler::limits::TASKS_OUTLIVE_NODE;
-use revoada_system::route_table;
 use revoada_system::socket_table::listening_sockets;
+use revoada_system::{helper, route_table};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags};
-use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags};
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, Interest};
@@ -31,7 +28,6 @@ use super::resolver_file::RESOLV_CONF;
 use super::sockets::listening_addresses;
 use super::stack::NetworkStack;
 use super::tables::{HolderStatus, NetworkSettings, NetworkTables, PROXY, TableChange};
-use crate::system;
 
 /// The version of the protocol.
 const PROTOCOL_VERSION: u32 = 2;
@@ -93,7 +89,7 @@ impl HolderRequest {
         let exchange = async {
             let mut stream = revoada_system::unix_socket::connect(path).await?;
             stream.write_all(&line_of(self)?).await?;
-            let socket = stream.async_io(Interest::READABLE, || receive_socket(&stream)).await?;
+            let socket = receive_socket(&stream).await?;
             let mut answer = HolderAnswer {
                 text: String::new(),
                 socket,
@@ -153,31 +149,14 @@ fn line_of(value: &impl Serialize) -> io::Result<Vec<u8>> {
 }
 
 /// Reads the first byte of an answer, which carries its socket.
-pub(super) fn receive_socket(stream: &tokio::net::UnixStream) -> io::Result<Option<OwnedFd>> {
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
-    let mut control = RecvAncillaryBuffer::new(&mut space);
-    rustix::net::recvmsg(
-        stream,
-        &mut [IoSliceMut::new(&mut [0])],
-        &mut control,
-        RecvFlags::CMSG_CLOEXEC,
-    )?;
-    Ok(control.drain().find_map(|message| match message {
-        RecvAncillaryMessage::ScmRights(mut sockets) => sockets.next(),
-        _ => None,
-    }))
+pub(super) async fn receive_socket(stream: &tokio::net::UnixStream) -> io::Result<Option<OwnedFd>> {
+    let receive = || helper::receive_with_descriptor(stream, &mut [0]);
+    Ok(stream.async_io(Interest::READABLE, receive).await?.descriptor)
 }
 
 /// Sends one byte, and a socket with it.
 pub(super) fn send_socket(stream: &UnixStream, byte: u8, socket: Option<&OwnedFd>) -> io::Result<()> {
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
-    let sockets: Vec<_> = socket.iter().map(|socket| socket.as_fd()).collect();
-    let mut control = SendAncillaryBuffer::new(&mut space);
-    if !sockets.is_empty() {
-        control.push(SendAncillaryMessage::ScmRights(&sockets));
-    }
-    rustix::net::sendmsg(stream, &[IoSlice::new(&[byte])], &mut control, SendFlags::NOSIGNAL)?;
-    Ok(())
+    helper::send_with_descriptor(stream, &[IoSlice::new(&[byte])], socket.map(AsFd::as_fd)).map(drop)
 }
 
 /// The state of the holder.
@@ -194,7 +173,10 @@ struct NetworkHolder {
 /// Serves requests on a socket, until SIGTERM arrives or no agent has shown life for [`ORPHAN_TIME`].
 pub(super) fn serve(path: &Path) -> io::Result<()> {
     // The first process of a container ignores the signals that it does not take. The threads inherit the mask.
-    let (signals, start) = (system::receive_signals(&[Signal::TERM, Signal::INT])?, Instant::now());
+    let (signals, start) = (
+        helper::signals::receive_signals(&[Signal::TERM, Signal::INT])?,
+        Instant::now(),
+    );
     let listener = UnixListener::bind(path)?;
     // The agent may be another user. Only it reaches the folder.
     std::fs::set_permissions(path, Permissions::from_mode(0o666))?;

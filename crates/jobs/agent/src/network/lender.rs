@@ -16,6 +16,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use revoada_net::listener::accept_waiting;
 use revoada_switch::TunDevice;
+use revoada_system::helper;
 use revoada_system::unix_socket::ShortSocketPath;
 use rustix::net::{AddressFamily, SocketFlags, SocketType};
 use rustix::thread::UnshareFlags;
@@ -24,7 +25,6 @@ use serde::{Deserialize, Serialize};
 use super::holder::{DEVICE_SOCKET_FILE, send_socket};
 use super::tables::InterfaceAddress;
 use crate::supervisor::protocol::line;
-use crate::{supervisor, system};
 
 /// The folder of the process, in the agent's folder.
 pub(super) const FOLDER: &str = "gateway";
@@ -80,7 +80,8 @@ struct SocketLender {
 
 /// Runs `revoada task gateway FOLDER`.
 pub(crate) fn lender_main(folder: &Path) -> io::Result<()> {
-    let control = supervisor::detach_from_node(c"revoada-gateway")?;
+    helper::detach(c"revoada-gateway");
+    let control = UnixListener::from(helper::inherited_listener()?);
     // The agent has connected before it started this process.
     let (mut first, _) = control.accept()?;
     let LenderOrder::Lend { device, ingress_socket } = read_order(&first)? else {
@@ -106,9 +107,9 @@ pub(crate) fn lender_main(folder: &Path) -> io::Result<()> {
 
 /// Moves this process into a network of its own, and begins to lend to the agent. No thread may run yet.
 fn prepare(folder: &Path, device: InterfaceAddress) -> io::Result<()> {
-    if system::unshare(UnshareFlags::NEWNET).is_err() {
+    if helper::unshare(UnshareFlags::NEWNET).is_err() {
         let (user, group) = (rustix::process::geteuid(), rustix::process::getegid());
-        system::unshare(UnshareFlags::NEWUSER | UnshareFlags::NEWNET)?;
+        helper::unshare(UnshareFlags::NEWUSER | UnshareFlags::NEWNET)?;
         fs::write("/proc/self/setgroups", "deny")?;
         fs::write("/proc/self/uid_map", format!("0 {} 1", user.as_raw()))?;
         fs::write("/proc/self/gid_map", format!("0 {} 1", group.as_raw()))?;

@@ -7,21 +7,21 @@ use std::io;
 use std::net::Ipv4Addr;
 use std::process::ExitCode;
 
+use revoada_system::helper;
 use rustix::thread::UnshareFlags;
 
 use super::balancer::{self, ServiceTable};
 use super::firewall::EngineNetwork;
 use super::nftables::open_netfilter;
 use super::tables::{NetworkSettings, ServiceRule, ServiceTarget};
-use crate::system;
 
 /// The exit code of a process that may not have a network of its own. The container engine may still create one.
 pub(crate) const NOT_PERMITTED: u8 = 3;
 
 /// Runs the trial. No thread may run yet.
 pub(crate) fn main() -> ExitCode {
-    let entered = system::unshare(UnshareFlags::NEWNET);
-    let entered = entered.or_else(|_| system::unshare(UnshareFlags::NEWUSER | UnshareFlags::NEWNET));
+    let entered = helper::unshare(UnshareFlags::NEWNET);
+    let entered = entered.or_else(|_| helper::unshare(UnshareFlags::NEWUSER | UnshareFlags::NEWNET));
     match entered.map(|()| set_rules()) {
         Ok(Ok(())) => ExitCode::SUCCESS,
         Ok(Err(error)) if error.kind() != io::ErrorKind::PermissionDenied => {

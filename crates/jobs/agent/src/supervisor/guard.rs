@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use revoada_supervise::guard::{ResetTimer, WatchdogDevice};
+use revoada_system::helper;
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 
@@ -25,7 +26,6 @@ use super::link::HelperLink;
 use super::protocol::{LineConnection, TaskRun, line};
 use crate::clock::boot_time_ms;
 use crate::settings::AgentSettings;
-use crate::system;
 
 /// The socket of the guard, in the agent's folder.
 const SOCKET: &str = "guard.socket";
@@ -159,10 +159,11 @@ impl GuardedRuns {
 
 /// Runs `revoada task guard DEVICE`.
 pub(crate) fn guard_main(device: &Path) -> io::Result<()> {
-    let listener = super::detach_from_node(c"revoada-guard")?;
+    helper::detach(c"revoada-guard");
+    let listener = UnixListener::from(helper::inherited_listener()?);
     // An exit would reset the machine. At a shutdown the supervisors stop their tasks, and then nothing is left to
     // guard.
-    let _signals = system::receive_signals(&[Signal::TERM, Signal::INT, Signal::HUP])?;
+    let _signals = helper::signals::receive_signals(&[Signal::TERM, Signal::INT, Signal::HUP])?;
     revoada_supervise::guard::prefer_this_process();
     let runs = GuardedRuns::start(TaskRun::fence)?;
     let mut first = LineConnection::new(listener.accept()?.0);

@@ -1,18 +1,16 @@
 //! The agent's end of the connection to a supervisor or a guard.
 //!
 //! The agent binds the socket, connects, and gives the listener to the new process as its input. So it never waits for
-//! a socket to appear, and a refused connection means that the process has exited. Rejected: files with process ids,
-//! which go stale.
+//! a socket to appear, and a refused connection means that the process has exited.
 
 use std::io::{self, ErrorKind};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 
 use futures::StreamExt as _;
-use revoada_system::task;
 use revoada_system::unix_socket::{self, ShortSocketPath};
+use revoada_system::{helper, task};
 use tokio::io::AsyncWriteExt as _;
 use tokio_util::codec::{FramedRead, LinesCodec};
 
@@ -40,13 +38,8 @@ impl HelperLink {
 
     /// Starts `PROGRAM task COMMAND ARGUMENT`, which listens on `socket`, and connects to it.
     pub async fn start(program: &Path, command: &str, argument: &Path, socket: PathBuf) -> io::Result<Self> {
-        let mut helper = tokio::process::Command::new(program);
-        helper
-            .args(["task", command])
-            .arg(argument)
-            .env_clear()
-            .current_dir("/");
-        helper.stdout(Stdio::null()).stderr(Stdio::null());
+        let mut process = helper::command(program);
+        process.args(["task", command]).arg(argument);
         let stream = task::blocking(move || {
             crate::folders::create_private(socket.parent().unwrap_or(&socket))?;
             drop(std::fs::remove_file(&socket));
@@ -54,11 +47,11 @@ impl HelperLink {
             let listener = UnixListener::bind(short.path())?;
             let stream = UnixStream::connect(short.path())?;
             stream.set_nonblocking(true)?;
-            io::Result::Ok((stream, helper.stdin(OwnedFd::from(listener)).spawn()?))
+            process.stdin(OwnedFd::from(listener));
+            helper::spawn_detached(process)?;
+            io::Result::Ok(stream)
         });
-        let (stream, mut child) = stream.await?;
-        tokio::spawn(async move { child.wait().await });
-        Ok(Self::new(tokio::net::UnixStream::from_std(stream)?))
+        Ok(Self::new(tokio::net::UnixStream::from_std(stream.await?)?))
     }
 
     /// Sends a line. A failure shows as the end of [`Self::receive`].

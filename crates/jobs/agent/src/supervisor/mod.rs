@@ -18,7 +18,7 @@ use std::os::fd::{AsFd as _, BorrowedFd, OwnedFd};
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::os::unix::net::UnixListener;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
 use revoada_core::timestamp::milliseconds;
@@ -26,6 +26,8 @@ use revoada_liveness::{StopAction, StopSchedule};
 use revoada_net::backoff::Backoff;
 use revoada_net::listener::accept_waiting;
 use revoada_scheduler::limits::{TASK_MESSAGE_BYTES_MAX, TASKS_OUTLIVE_NODE};
+use revoada_system::helper;
+use revoada_system::helper::signals::{next_signal, receive_signals};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::process::{self, Pid, Signal, WaitOptions, WaitStatus};
 use rustix::time::{self, Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec};
@@ -63,20 +65,12 @@ const RECORD_SPARE_BYTES: usize = 8 << 10;
 
 /// Returns the command that a line describes, without input or output.
 fn command_of(line: &CommandLine) -> Command {
-    let mut command = Command::new(&line.program);
-    command.args(&line.arguments).env_clear().envs(&line.env);
-    command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-    command.current_dir(line.folder.as_deref().unwrap_or(Path::new("/")));
+    let mut command = helper::command(&line.program);
+    command.args(&line.arguments).envs(&line.env);
+    if let Some(folder) = &line.folder {
+        command.current_dir(folder);
+    }
     command
-}
-
-/// Makes this process independent of its node, and returns the listener that it got as its input.
-pub(crate) fn detach_from_node(name: &std::ffi::CStr) -> io::Result<UnixListener> {
-    system::close_inherited();
-    let _ = process::setsid();
-    let _ = rustix::thread::set_name(name);
-    cgroups::leave_service();
-    Ok(io::stdin().as_fd().try_clone_to_owned()?.into())
 }
 
 /// Waits until one of these can be read, and returns which can.
@@ -88,8 +82,9 @@ fn readable(files: &[BorrowedFd<'_>], limit: Option<&Timespec>) -> Vec<bool> {
 
 /// Runs `revoada task supervise FOLDER`.
 pub(crate) fn supervise_main(folder: &Path) -> io::Result<()> {
-    let listener = detach_from_node(c"revoada-task")?;
-    let signals = system::receive_signals(&[Signal::CHILD, Signal::TERM, Signal::INT, Signal::HUP, Signal::XFSZ])?;
+    helper::detach(c"revoada-task");
+    let listener = UnixListener::from(helper::inherited_listener()?);
+    let signals = receive_signals(&[Signal::CHILD, Signal::TERM, Signal::INT, Signal::HUP, Signal::XFSZ])?;
     // The agent has connected before it started this process.
     listener.set_nonblocking(true)?;
     let mut first = LineConnection::new(listener.accept()?.0);
@@ -473,7 +468,7 @@ impl TaskSupervisor {
     }
 
     fn take_signals(&mut self) {
-        while let Some(signal) = system::next_signal(&self.signals) {
+        while let Some(signal) = next_signal(&self.signals) {
             // A machine that shuts down sends this to all processes.
             if signal == Signal::TERM.as_raw() {
                 self.schedule.stop(TaskEndCause::Halted, true, boot_time_ms());

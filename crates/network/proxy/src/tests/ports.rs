@@ -1,11 +1,11 @@
 //! TCP and UDP ports, the PROXY protocol, and the ways into the containers' network.
 
 use std::io::IoSlice;
-use std::mem::MaybeUninit;
 use std::net::SocketAddr;
 use std::os::fd::AsFd as _;
 
-use rustix::net::{AddressFamily, SendAncillaryBuffer, SendAncillaryMessage, SendFlags, SocketFlags, SocketType};
+use revoada_system::helper::send_with_descriptor;
+use rustix::net::{AddressFamily, SocketFlags, SocketType};
 use test_machines::until;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UdpSocket, UnixListener};
@@ -132,13 +132,7 @@ async fn a_container_is_reached_by_a_lent_socket_or_else_through_the_node() {
                 while let Ok(b't') = stream.read_u8().await {
                     let socket =
                         rustix::net::socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::NONBLOCK, None);
-                    let (socket, mut space) = (
-                        socket.unwrap(),
-                        [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))],
-                    );
-                    let (sockets, mut control) = ([socket.as_fd()], SendAncillaryBuffer::new(&mut space));
-                    control.push(SendAncillaryMessage::ScmRights(&sockets));
-                    rustix::net::sendmsg(&stream, &[IoSlice::new(b"+")], &mut control, SendFlags::empty()).unwrap();
+                    send_with_descriptor(&stream, &[IoSlice::new(b"+")], Some(socket.unwrap().as_fd())).unwrap();
                 }
             });
         }

@@ -6,7 +6,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::time::Duration;
 
 use revoada_net::backoff::Backoff;
-use revoada_system::task;
+use revoada_system::{helper, task};
 use tokio::io::Interest;
 use tokio::net::UnixDatagram;
 use tokio::time::{Instant, MissedTickBehavior, timeout};
@@ -113,8 +113,7 @@ async fn connect(handle: &SwitchHandle) -> io::Result<ControlConnection> {
     write_journal(handle, None, Vec::new()).await;
     let prepared = task::blocking(move || process::prepare(&settings.program, &settings.folder, &launch));
     let (command, socket) = prepared.await?;
-    let mut monitor = tokio::process::Command::from(command).spawn()?;
-    tokio::spawn(async move { monitor.wait().await });
+    helper::spawn_detached(command)?;
     match ControlConnection::open(socket, &handle.0.launch).await {
         Ok(control) => Ok(control),
         Err(error) => {

@@ -13,6 +13,7 @@ mod confirm;
 mod connect;
 mod failure;
 mod help;
+mod helpers;
 mod local;
 mod logins;
 mod node_client;
@@ -47,21 +48,8 @@ use output::FormattedOutput;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    // A process of the agent forks and enters namespaces, so it must have no other thread.
-    if std::env::args_os().nth(1).is_some_and(|command| command == "task") {
-        return match &std::env::args_os().skip(2).collect::<Vec<_>>()[..] {
-            [name, folder] if name == "ingress" => {
-                log(0, true);
-                revoada_proxy::process_main(folder.as_ref())
-            }
-            arguments => revoada_agent::helper_main(arguments),
-        };
-    }
-    if std::env::args_os()
-        .nth(1)
-        .is_some_and(|command| command == revoada_floating::KEEPER_COMMAND)
-    {
-        return revoada_floating::keeper_main(&std::env::args_os().skip(2).collect::<Vec<_>>());
+    if let Some(code) = helpers::run() {
+        return code;
     }
     // With huge pages an idle node would take half as much memory again. The allocator is built not to ask for them, but a
     // kernel may give them to everybody. One that does not know the call has none.
@@ -82,10 +70,11 @@ fn main() -> ExitCode {
         return commands::etcd::main(&etcd.arguments);
     }
     let json = arguments.global.output == Some(output::OutputFormat::Json);
-    let outcome = match &arguments.command {
-        CliCommand::Guard(guard) => commands::machine::guard::run(guard),
-        _ => run(arguments, &matches),
-    };
+    finish(run(arguments, &matches), json)
+}
+
+/// Prints the error of a command, and returns its exit code.
+fn finish(outcome: CommandOutcome, json: bool) -> ExitCode {
     let code = match outcome {
         Ok(exit) => exit.code(),
         Err(error) => {

@@ -64,21 +64,17 @@ fn wait_for(folder: &GuardFolder, what: &str, check: impl Fn(&GuardReport) -> bo
 fn start_kubelet(folder: &Path) {
     // It also ends with its folder, if the test fails.
     let script = format!("while [ -e {} ]; do sleep 0.1; done", folder.display());
-    let start = async {
-        let kubelet = DetachedCommand {
-            name: "kubelet",
-            file: Path::new("/bin/sh"),
-            arguments: &["-c".to_owned(), script],
-            fingerprint: "1",
-            version: "1",
-            folder,
-            log: Path::new("/dev/null"),
-            environment: &[],
-        };
-        kubelet.start().await.map(drop)
+    let kubelet = DetachedCommand {
+        name: "kubelet",
+        file: Path::new("/bin/sh"),
+        arguments: &["-c".to_owned(), script],
+        fingerprint: "1",
+        version: "1",
+        folder,
+        log: Path::new("/dev/null"),
+        environment: &[],
     };
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.unwrap().block_on(start).unwrap();
+    kubelet.start().unwrap();
 }
 
 fn check(test: &str, hierarchy: TestHierarchy) {
@@ -126,7 +122,7 @@ fn check(test: &str, hierarchy: TestHierarchy) {
     let ran_for = last_beat.since(last.sent);
     println!("{hierarchy:?}: it ran for {ran_for:?} after the last renewal");
     assert!(ran_for < HOLD, "it ran for {ran_for:?}");
-    let kubelet = crate::detached::noted(&place.path().join("kubelet.pid")).unwrap();
+    let kubelet = revoada_system::helper::AdoptedProcess::find(&place.path().join("kubelet.pid")).unwrap();
     assert!(kubelet.is_none(), "the kubelet is running");
 
     // An answer that comes too late does not open it again, and another session does.

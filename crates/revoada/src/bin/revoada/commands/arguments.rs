@@ -107,9 +107,6 @@ pub enum CliCommand {
 Example:
   revoada etcd --name one --data-dir /var/lib/etcd")]
     Etcd(commands::etcd::EtcdArguments),
-    /// Guards the Pods of this machine; its node starts it
-    #[command(hide = true)]
-    Guard(commands::machine::guard::GuardArguments),
     /// Kills a node that `up` started (SIGKILL)
     #[command(after_help = commands::trial::process::help("revoada kill node-1        a worker takes over"))]
     Kill(commands::trial::process::LocalNodeArguments),

@@ -45,7 +45,6 @@ pub async fn run(context: &CommandContext, command: CliCommand) -> CommandOutcom
         CliCommand::Remove(of) => Box::pin(async move { role_request::remove(context, &of).await }),
         CliCommand::Node(arguments) => Box::pin(async move { node::run(context, &arguments).await }),
         CliCommand::Etcd(_) => unreachable!("it has a main of its own"),
-        CliCommand::Guard(_) => unreachable!("it runs without the runtime"),
         CliCommand::Kill(one) => Box::pin(async move { process::kill(context, &one).await }),
         CliCommand::Pause(one) => Box::pin(async move { process::pause(context, &one).await }),
         CliCommand::Resume(one) => Box::pin(async move { process::resume(context, &one).await }),
