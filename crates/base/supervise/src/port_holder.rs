@@ -3,12 +3,10 @@
 //! A component of a former cluster may still hold the port, or share it (`SO_REUSEPORT`), as CoreDNS does.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
-use std::io;
 use std::net::SocketAddr;
 
-use revoada_system::process_stat::ProcessStat;
-use revoada_system::socket_table::listening_sockets;
+use revoada_system::process_stat::{ProcessStat, process_ids};
+use revoada_system::socket_table::{listening_sockets, owner_of, sockets_of};
 
 /// Returns a process that listens on `address` and is neither `own` nor a descendant, which a wrapper script would have
 /// started. None if there is none, or if this user may not see the files of `own`. Blocks.
@@ -32,30 +30,13 @@ pub(super) fn stranger_at(address: SocketAddr, own: i32) -> Option<String> {
     for pid in parents.keys().copied().filter(|pid| is_descendant(*pid)) {
         foreign = &foreign - &sockets_of(pid).unwrap_or_default();
     }
-    let inode = foreign.first()?;
-    let holds = |pid: &&i32| sockets_of(**pid).is_ok_and(|sockets| sockets.contains(inode));
-    let named = parents.keys().find(holds).and_then(|pid| {
-        let name = fs::read_to_string(format!("/proc/{pid}/comm")).ok()?;
-        Some(format!("{} (pid {pid})", name.trim()))
-    });
-    Some(named.unwrap_or_else(|| "another process".to_owned()))
-}
-
-/// Returns the inodes of the sockets that a process has open.
-fn sockets_of(pid: i32) -> io::Result<BTreeSet<u64>> {
-    let files = fs::read_dir(format!("/proc/{pid}/fd"))?.flatten();
-    let inodes = files.filter_map(|file| {
-        let link = fs::read_link(file.path()).ok()?;
-        link.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?.parse().ok()
-    });
-    Ok(inodes.collect())
+    (!foreign.is_empty()).then(|| owner_of(&foreign).unwrap_or_else(|| "another process".to_owned()))
 }
 
 /// Returns the parent of each process.
 fn parents() -> BTreeMap<i32, i32> {
-    let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
-    let pids = processes.filter_map(|process| process.file_name().to_str()?.parse::<i32>().ok());
-    pids.filter_map(|pid| Some((pid, ProcessStat::read(pid).ok()?.parent)))
+    process_ids()
+        .filter_map(|pid| Some((pid, ProcessStat::read(pid).ok()?.parent)))
         .collect()
 }
 

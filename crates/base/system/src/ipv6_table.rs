@@ -1,6 +1,6 @@
 //! The IPv6 addresses of this process's network interfaces, from the kernel's table.
 //!
-//! Rejected: getifaddrs(3), which does not report whether an address is temporary or deprecated.
+//! The crate `procfs` does not read it. Rejected: getifaddrs(3), which does not report whether an address is temporary or deprecated.
 
 use std::fs;
 use std::net::Ipv6Addr;

@@ -1,9 +1,12 @@
 //! The IPv4 routes of this process's network, from the kernel's table (proc_pid_net(5)).
 //!
-//! Rejected: netlink, which takes a binary protocol to return the same three fields.
+//! Rejected: netlink, which takes a binary protocol to return the same fields.
 
 use std::fs;
 use std::net::Ipv4Addr;
+
+use procfs::FromBufRead as _;
+use procfs::net::RouteEntries;
 
 /// The table: a header, and a line for each route.
 const TABLE: &str = "/proc/net/route";
@@ -15,6 +18,8 @@ pub struct Ipv4Route {
     pub interface: String,
     /// The network that it leads to; unspecified for the default route.
     pub destination: Ipv4Addr,
+    /// The length of that network's prefix.
+    pub prefix_bits: u32,
     /// The next hop; unspecified for a directly connected network.
     pub gateway: Ipv4Addr,
 }
@@ -29,15 +34,38 @@ pub fn parse(table: &str) -> Vec<Ipv4Route> {
     table.lines().skip(1).filter_map(parse_line).collect()
 }
 
+/// Reads one line as a table of its own. `procfs` refuses a whole table for one line, such as one with a metric that the kernel
+/// prints as a negative number.
 fn parse_line(line: &str) -> Option<Ipv4Route> {
-    let [interface, destination, gateway, ..] = line.split_whitespace().collect::<Vec<_>>()[..] else {
-        return None;
-    };
-    // An address is printed in hexadecimal digits, in the machine's byte order.
-    let address = |text: &str| u32::from_str_radix(text, 16).map(|number| Ipv4Addr::from(number.to_ne_bytes()));
+    let route = RouteEntries::from_buf_read(format!("\n{line}").as_bytes())
+        .ok()?
+        .0
+        .pop()?;
     Some(Ipv4Route {
-        interface: interface.to_owned(),
-        destination: address(destination).ok()?,
-        gateway: address(gateway).ok()?,
+        interface: route.iface,
+        destination: route.destination,
+        prefix_bits: route.mask.to_bits().count_ones(),
+        gateway: route.gateway,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[cfg(target_endian = "little")]
+    fn a_line_that_cannot_be_read_hides_no_other_route() {
+        let table = "Iface Destination Gateway Flags RefCnt Use Metric Mask MTU Window IRTT\n\
+                     * 00000000 00000000 0201 0 0 -1 00000000 0 0 0\n\
+                     eth0 0000630A 0100000A 0003 0 0 100 0000FFFF 0 0 0\n\
+                     eth1 0000";
+        let expected = Ipv4Route {
+            interface: "eth0".to_owned(),
+            destination: Ipv4Addr::new(10, 99, 0, 0),
+            prefix_bits: 16,
+            gateway: Ipv4Addr::new(10, 0, 0, 1),
+        };
+        assert_eq!(parse(table), [expected]);
+    }
 }

@@ -2,15 +2,20 @@
 //!
 //! All functions block. Rejected: netlink's `sock_diag`, which needs a module that some kernels lack.
 
-use std::fs::{self, File};
-use std::io::{BufRead as _, BufReader};
-use std::net::{IpAddr, SocketAddr};
-use std::path::{Path, PathBuf};
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::{self, BufRead as _, BufReader};
+use std::net::SocketAddr;
+use std::path::Path;
+
+use procfs::FromBufReadSI as _;
+use procfs::net::{TcpNetEntries, TcpState};
+use procfs::process::{FDTarget, Process};
+
+use crate::process_stat::process_ids;
 
 /// The tables, in the folder of a process. A machine without IPv6 lacks the first.
 const TABLES: [&str; 2] = ["net/tcp6", "net/tcp"];
-/// The state of a listening socket in them.
-const LISTENS: &str = "0A";
 
 /// A TCP socket that listens.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,59 +48,62 @@ pub fn listening_sockets_of(process: &Path) -> Vec<ListeningSocket> {
 
 /// Returns true if one of these processes listens on a port. Only root can see that for other users' processes.
 pub fn listens_on(pids: &[u32], port: u16) -> bool {
-    let links = links_of(port);
-    pids.iter().any(|pid| has_any(*pid, &links))
+    let inodes = inodes_at(port);
+    let mut pids = pids.iter().filter_map(|pid| i32::try_from(*pid).ok());
+    !inodes.is_empty() && pids.any(|pid| has_any(pid, &inodes))
 }
 
 /// Returns the process that listens on the port of `address`, as `NAME (pid N)`; none if there is none, or if this user
 /// may not see it. Looks at all processes of the machine, which takes some milliseconds.
 pub fn port_owner(address: SocketAddr) -> Option<String> {
-    let links = links_of(address.port());
-    if links.is_empty() {
-        return None;
-    }
-    let processes = fs::read_dir("/proc").ok()?.flatten();
-    let mut pids = processes.filter_map(|process| process.file_name().to_str()?.parse::<u32>().ok());
-    let pid = pids.find(|pid| has_any(*pid, &links))?;
-    let name = fs::read_to_string(format!("/proc/{pid}/comm")).ok()?;
-    Some(format!("{} (pid {pid})", name.trim()))
+    owner_of(&inodes_at(address.port()))
 }
 
-/// Returns the sockets that listen on a port, as the links of `/proc/PID/fd` name them.
-fn links_of(port: u16) -> Vec<PathBuf> {
+/// The same for a process that has one of the sockets with these inodes.
+pub fn owner_of(inodes: &BTreeSet<u64>) -> Option<String> {
+    if inodes.is_empty() {
+        return None;
+    }
+    let pid = process_ids().find(|pid| has_any(*pid, inodes))?;
+    let name = Process::new(pid).ok()?.stat().ok()?.comm;
+    Some(format!("{name} (pid {pid})"))
+}
+
+/// Returns the inodes of the sockets that a process has open.
+///
+/// # Errors
+/// The process does not exist, or this user may not see its files.
+pub fn sockets_of(pid: i32) -> io::Result<BTreeSet<u64>> {
+    let files = Process::new(pid).and_then(|process| process.fd());
+    let files = files.map_err(io::Error::other)?.map_while(Result::ok);
+    let inodes = files.filter_map(|file| match file.target {
+        FDTarget::Socket(inode) => Some(inode),
+        _ => None,
+    });
+    Ok(inodes.collect())
+}
+
+/// Returns the inodes of the sockets that listen on a port.
+fn inodes_at(port: u16) -> BTreeSet<u64> {
     let of_port = listening_sockets()
         .into_iter()
         .filter(|socket| socket.address.port() == port);
-    of_port
-        .map(|socket| format!("socket:[{}]", socket.inode).into())
-        .collect()
+    of_port.map(|socket| socket.inode).collect()
 }
 
-fn has_any(pid: u32, links: &[PathBuf]) -> bool {
-    let mut open = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
-    open.any(|file| fs::read_link(file.path()).is_ok_and(|link| links.contains(&link)))
+fn has_any(pid: i32, inodes: &BTreeSet<u64>) -> bool {
+    sockets_of(pid).is_ok_and(|open| !open.is_disjoint(inodes))
 }
 
-/// Reads a line of a table; none if it is not a listener's.
+/// Reads a line as a table of its own, because `procfs` reads each table to its end. Returns none if it is not a listener's.
 fn parse(line: &str) -> Option<ListeningSocket> {
-    let [_, local, _, LISTENS, _, _, _, user, _, inode, ..] = line.split_whitespace().collect::<Vec<_>>()[..] else {
-        return None;
-    };
-    let (address, port) = local.split_once(':')?;
-    // An address is printed as words of 32 bits, each in the machine's byte order.
-    let mut bytes = Vec::new();
-    for start in (0..address.len()).step_by(8) {
-        let word = u32::from_str_radix(address.get(start..start + 8)?, 16).ok()?;
-        bytes.extend(word.to_ne_bytes());
-    }
-    let address = match <[u8; 4]>::try_from(&bytes[..]) {
-        Ok(four) => IpAddr::from(four),
-        Err(_) => IpAddr::from(<[u8; 16]>::try_from(&bytes[..]).ok()?).to_canonical(),
-    };
+    let table = TcpNetEntries::from_buf_read(format!("\n{line}").as_bytes(), procfs::current_system_info());
+    let socket = table.ok()?.0.pop().filter(|socket| socket.state == TcpState::Listen)?;
+    let local = socket.local_address;
     Some(ListeningSocket {
-        address: SocketAddr::new(address, u16::from_str_radix(port, 16).ok()?),
-        user: user.parse().ok()?,
-        inode: inode.parse().ok()?,
+        address: SocketAddr::new(local.ip().to_canonical(), local.port()),
+        user: socket.uid,
+        inode: socket.inode,
     })
 }
 
@@ -123,7 +131,8 @@ mod tests {
     #[test]
     #[cfg(target_endian = "little")]
     fn only_lines_of_listeners_are_read_in_both_versions_of_ip() {
-        let read = |local: &str, state: &str| parse(&format!(" 0: {local} 0:0 {state} 0:0 00:0 0 1000 0 4711 1"));
+        let read =
+            |local: &str, state: &str| parse(&format!(" 0: {local} 00000000:0000 {state} 0:0 00:0 0 1000 0 4711 1"));
         for (local, address) in [
             ("02014D7F:0050", "127.77.1.2:80"),
             ("00000000000000000000000001000000:15B3", "[::1]:5555"),

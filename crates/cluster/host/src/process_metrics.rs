@@ -2,12 +2,13 @@
 
 use std::{fmt, fs};
 
+use procfs::process::{LimitValue, Limits, Process, Stat};
+use procfs::{CurrentSI as _, KernelStats};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::encoding::text::encode_registry;
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
-use revoada_system::process_stat::ProcessStat;
 
 /// Returns the metrics `process_*` in Prometheus' text format, without those that cannot be read. The text has no end
 /// marker, so more metrics can follow.
@@ -39,20 +40,11 @@ impl Collector for ProcessMetrics {
 }
 
 fn measure() -> Vec<(&'static str, f64)> {
-    let read = |file: &str| fs::read_to_string(format!("/proc/{file}")).ok();
     let open_fds = fs::read_dir("/proc/self/fd").ok().map(Iterator::count);
     let mut metrics = Vec::new();
-    let stat = read("self/stat").and_then(|line| ProcessStat::parse(line.as_bytes()));
-    if let (Some(stat), Some(boot)) = (stat, read("stat")) {
-        metrics.extend(of_stat(
-            &stat,
-            &boot,
-            rustix::param::clock_ticks_per_second() as f64,
-            rustix::param::page_size() as f64,
-        ));
-    }
-    if let Some(limits) = read("self/limits") {
-        metrics.extend(of_limits(&limits));
+    if let Ok(own) = Process::myself() {
+        metrics.extend(own.stat().iter().flat_map(of_stat));
+        metrics.extend(own.limits().iter().flat_map(of_limits));
     }
     // Reading the folder opens it.
     metrics.extend(open_fds.map(|count| ("process_open_fds", count.saturating_sub(1) as f64)));
@@ -71,72 +63,56 @@ fn describe(name: &str) -> (MetricType, &'static str) {
     }
 }
 
-/// Returns the metrics of `/proc/self/stat`. `boot` is `/proc/stat`, which has the time of the boot.
-fn of_stat(stat: &ProcessStat, boot: &str, ticks_per_second: f64, page_bytes: f64) -> Vec<(&'static str, f64)> {
-    let booted = boot
-        .lines()
-        .find_map(|line| line.strip_prefix("btime ")?.trim().parse::<f64>().ok());
-    let seconds = |ticks: u64| ticks as f64 / ticks_per_second;
-    let mut metrics = vec![(
-        "process_cpu_seconds_total",
-        seconds(stat.user_ticks + stat.system_ticks),
-    )];
-    metrics.extend(booted.map(|booted| ("process_start_time_seconds", booted + seconds(stat.start_ticks))));
-    metrics.push(("process_virtual_memory_bytes", stat.virtual_bytes as f64));
-    metrics.push(("process_resident_memory_bytes", stat.resident_pages as f64 * page_bytes));
+fn of_stat(stat: &Stat) -> Vec<(&'static str, f64)> {
+    let seconds = |ticks: u64| ticks as f64 / procfs::ticks_per_second() as f64;
+    let started = KernelStats::current().map(|kernel| kernel.btime as f64 + seconds(stat.starttime));
+    let mut metrics = vec![("process_cpu_seconds_total", seconds(stat.utime + stat.stime))];
+    metrics.extend(started.ok().map(|started| ("process_start_time_seconds", started)));
+    metrics.push(("process_virtual_memory_bytes", stat.vsize as f64));
+    metrics.push(("process_resident_memory_bytes", (stat.rss * procfs::page_size()) as f64));
     metrics
 }
 
-/// Reads `/proc/self/limits`.
-fn of_limits(limits: &str) -> Vec<(&'static str, f64)> {
-    let soft = |name: &str| {
-        let limit = limits.lines().find_map(|line| line.strip_prefix(name))?;
-        match limit.split_whitespace().next()? {
-            // As Prometheus' libraries write it: the largest value of the system call.
-            "unlimited" => Some(u64::MAX as f64),
-            limit => limit.parse().ok(),
-        }
+fn of_limits(limits: &Limits) -> [(&'static str, f64); 2] {
+    let number = |limit: &LimitValue| match limit {
+        // As Prometheus' libraries write it: the largest value of the system call.
+        LimitValue::Unlimited => u64::MAX as f64,
+        LimitValue::Value(value) => *value as f64,
     };
-    let metrics = [
-        ("process_max_fds", soft("Max open files")),
-        ("process_virtual_memory_max_bytes", soft("Max address space")),
-    ];
-    metrics
-        .into_iter()
-        .filter_map(|(name, value)| Some((name, value?)))
-        .collect()
+    [
+        ("process_max_fds", number(&limits.max_open_files.soft_limit)),
+        (
+            "process_virtual_memory_max_bytes",
+            number(&limits.max_address_space.soft_limit),
+        ),
+    ]
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+    use std::time::UNIX_EPOCH;
+
+    use rustix::process::{Resource, getrlimit};
+
     use super::*;
 
     #[test]
-    fn the_files_of_the_kernel_are_read_whatever_the_program_is_called() {
-        let stat = "7 (a) b (c) S 1 7 7 0 -1 4194560 9 0 0 0 150 50 0 0 20 0 4 0 1000 4096 3 18446744073709551615 1";
-        assert_eq!(
-            of_stat(
-                &ProcessStat::parse(stat.as_bytes()).unwrap(),
-                "cpu 1 2\nbtime 100\n",
-                100.0,
-                4096.0
-            ),
-            [
-                ("process_cpu_seconds_total", 2.0),
-                ("process_start_time_seconds", 110.0),
-                ("process_virtual_memory_bytes", 4096.0),
-                ("process_resident_memory_bytes", 12_288.0),
-            ]
+    fn the_values_are_in_seconds_and_bytes_and_the_limits_are_the_soft_ones() {
+        let metrics = BTreeMap::from_iter(measure());
+        let age = UNIX_EPOCH.elapsed().unwrap().as_secs_f64() - metrics["process_start_time_seconds"];
+        assert!((-2.0..3_600.0).contains(&age), "{metrics:?}");
+        let resident = metrics["process_resident_memory_bytes"];
+        assert!(
+            (1e6..metrics["process_virtual_memory_bytes"]).contains(&resident),
+            "{metrics:?}"
         );
-        let limits = "Limit  Soft Limit  Hard Limit  Units\nMax open files  1024  4096  files\n\
-                      Max address space  unlimited  unlimited  bytes\n";
-        assert_eq!(
-            of_limits(limits),
-            [
-                ("process_max_fds", 1024.0),
-                ("process_virtual_memory_max_bytes", u64::MAX as f64)
-            ]
-        );
+        for (name, resource) in [
+            ("process_max_fds", Resource::Nofile),
+            ("process_virtual_memory_max_bytes", Resource::As),
+        ] {
+            assert_eq!(metrics[name], getrlimit(resource).current.unwrap_or(u64::MAX) as f64);
+        }
     }
 
     #[test]

@@ -6,6 +6,7 @@ use std::net::Ipv4Addr;
 
 use revoada_scheduler::NodeFingerprint;
 use revoada_scheduler::limits::REPORTED_TEXT_BYTES_MAX;
+use revoada_system::route_table;
 
 /// The most bytes that are read of the routing table.
 const TABLE_BYTES_MAX: u64 = 256 << 10;
@@ -57,10 +58,14 @@ impl MachineRoutes {
     /// them that VPNs add, and routes to single hosts.
     fn describe(&mut self, table: &str) -> String {
         let mut all = self.of_engines.clone();
-        for (device, route) in table.lines().filter_map(parse_line) {
+        for found in route_table::parse(table) {
+            let route = RouteDestination {
+                prefix_bits: found.prefix_bits,
+                first: found.destination,
+            };
             if (8..32).contains(&route.prefix_bits) {
                 all.insert(route);
-                let is_of_engine = ENGINE_DEVICES.iter().any(|name| device.starts_with(name));
+                let is_of_engine = ENGINE_DEVICES.iter().any(|name| found.interface.starts_with(name));
                 self.of_engines.extend(is_of_engine.then_some(route));
             }
         }
@@ -74,17 +79,6 @@ impl MachineRoutes {
         }
         text.trim_start_matches(',').to_owned()
     }
-}
-
-/// Reads the device and the destination of a line of `/proc/net/route`, whose numbers are addresses as they are in memory.
-fn parse_line(line: &str) -> Option<(&str, RouteDestination)> {
-    let fields: Vec<&str> = line.split_whitespace().collect();
-    let number = |position: usize| u32::from_str_radix(fields.get(position)?, 16).ok();
-    let route = RouteDestination {
-        prefix_bits: number(7)?.count_ones(),
-        first: number(1)?.to_ne_bytes().into(),
-    };
-    Some((fields.first()?, route))
 }
 
 #[cfg(test)]

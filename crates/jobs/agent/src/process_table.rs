@@ -110,8 +110,7 @@ fn has_marker_of(mounts: &str, id: &str) -> bool {
 
 /// Returns the processes that `is_root` accepts, and their descendants, without those that have exited.
 pub(crate) fn families(is_root: &dyn Fn(&ProcessRow) -> bool) -> Vec<ProcessRow> {
-    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-    let rows = entries.filter_map(|entry| ProcessRow::read(entry.file_name().to_str()?.parse().ok()?));
+    let rows = process_stat::process_ids().filter_map(ProcessRow::read);
     let (mut found, mut others): (Vec<_>, Vec<_>) = rows.filter(|row| !row.has_exited).partition(is_root);
     let mut searched = 0;
     while searched < found.len() {

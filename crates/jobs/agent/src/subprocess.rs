@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use revoada_scheduler::limits::TASK_MESSAGE_BYTES_MAX;
 use revoada_supervise::reservation::{Demotion, Tenant};
+use revoada_system::process_stat::process_ids;
 use rustix::process::{Pid, Signal};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::unix::pipe;
@@ -82,15 +83,8 @@ impl Drop for SessionLeader {
 
 /// Kills the processes with this entry in their environment. It blocks.
 fn kill_marked(entry: &str) {
-    for process in std::fs::read_dir("/proc").into_iter().flatten().flatten() {
-        let Some(pid) = process
-            .file_name()
-            .to_str()
-            .and_then(|name| Pid::from_raw(name.parse().ok()?))
-        else {
-            continue;
-        };
-        let environment = std::fs::read(process.path().join("environ")).unwrap_or_default();
+    for pid in process_ids().filter_map(Pid::from_raw) {
+        let environment = std::fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
         if environment
             .split(|byte| *byte == 0)
             .any(|found| found == entry.as_bytes())

@@ -1,5 +1,6 @@
 //! The load of the whole machine, from `/proc/stat` and `/proc/meminfo` (proc(5)).
 
+use procfs::{CpuTime, Current as _, CurrentSI as _, KernelStats, Meminfo};
 use revoada_scheduler::MeasuredMachine;
 
 /// The kernel's counters at one time.
@@ -15,24 +16,20 @@ pub(super) struct MachineReading {
 impl MachineReading {
     /// Reads the counters. It blocks.
     pub fn take() -> Option<Self> {
-        let read = |path| std::fs::read_to_string(path).ok();
-        Self::parse(&read("/proc/stat")?, &read("/proc/meminfo")?)
+        let (kernel, memory) = (KernelStats::current().ok()?, Meminfo::current().ok()?);
+        Some(Self::new(&kernel.total, memory.mem_total, memory.mem_available?))
     }
 
-    fn parse(stat: &str, meminfo: &str) -> Option<Self> {
-        // The later columns are the times of guests, which the first two include.
-        let columns = stat.lines().next()?.split_whitespace().skip(1).take(8);
-        let ticks: Vec<u64> = columns.map_while(|column| column.parse().ok()).collect();
-        let bytes = |name: &str| {
-            let line = meminfo.lines().find_map(|line| line.strip_prefix(name))?;
-            Some(line.split_whitespace().next()?.parse::<u64>().ok()? << 10)
-        };
-        Some(Self {
-            all_ticks: ticks.iter().sum(),
-            idle_ticks: ticks.get(3..5)?.iter().sum(),
-            memory_total_bytes: bytes("MemTotal:")?,
-            memory_available_bytes: bytes("MemAvailable:")?,
-        })
+    fn new(cpu: &CpuTime, memory_total_bytes: u64, memory_available_bytes: u64) -> Self {
+        let idle_ticks = cpu.idle + cpu.iowait.unwrap_or(0);
+        // The times of guests are part of `user` and `nice`.
+        let others: u64 = [cpu.irq, cpu.softirq, cpu.steal].into_iter().flatten().sum();
+        Self {
+            all_ticks: cpu.user + cpu.nice + cpu.system + idle_ticks + others,
+            idle_ticks,
+            memory_total_bytes,
+            memory_available_bytes,
+        }
     }
 
     /// Returns the load between an earlier reading and this one.
@@ -49,18 +46,29 @@ impl MachineReading {
 
 #[cfg(test)]
 mod tests {
+    use procfs::FromBufReadSI as _;
+
     use super::*;
 
     #[test]
-    fn waiting_for_a_disk_is_no_load_and_caches_are_not_in_use() {
-        let meminfo = "MemTotal:  4096 kB\nMemFree:  512 kB\nMemAvailable:  3072 kB\n";
-        let before = MachineReading::parse("cpu  10 0 10 100 0 0 0 0 5 0\ncpu0 1", meminfo).unwrap();
-        let after = MachineReading::parse("cpu  30 0 15 150 25 0 0 0 9 0\ncpu0 1", meminfo).unwrap();
+    fn waiting_for_a_disk_is_no_load() {
+        let reading = |ticks: &str| {
+            let stat = format!("cpu  {ticks}\nctxt 1\nbtime 1\nprocesses 1\n");
+            let kernel = KernelStats::from_buf_read(stat.as_bytes(), procfs::current_system_info()).unwrap();
+            MachineReading::new(&kernel.total, 4 << 20, 3 << 20)
+        };
+        let (before, after) = (reading("10 0 10 100 0 0 0 0 5 0"), reading("30 0 15 150 25 0 0 0 9 0"));
         let expected = MeasuredMachine {
             busy_permille: 250,
             memory_used_bytes: 1 << 20,
             memory_total_bytes: 4 << 20,
         };
         assert_eq!(after.since(&before), expected);
+    }
+
+    #[test]
+    fn the_counters_of_this_machine_can_be_read() {
+        let reading = MachineReading::take().unwrap();
+        assert!(reading.all_ticks > 0 && reading.memory_available_bytes < reading.memory_total_bytes);
     }
 }
