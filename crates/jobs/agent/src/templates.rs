@@ -7,11 +7,13 @@
 mod env_file;
 mod formats;
 mod functions;
+mod host;
 mod interpreter;
 mod lexer;
 mod limits;
 mod parser;
 mod sources;
+mod task_functions;
 #[cfg(test)]
 mod tests;
 mod time_layout;
@@ -167,7 +169,12 @@ fn text_of(task: &TaskContext, template: &TaskTemplate, sources: &TemplateSource
 fn parse<'a>(template: &TaskTemplate, source: &'a str) -> Result<parser::TemplateTree<'a>, String> {
     let left = Some(template.left_delim.as_str()).filter(|left| !left.is_empty());
     let right = Some(template.right_delim.as_str()).filter(|right| !right.is_empty());
-    parser::parse(source, left.unwrap_or("{{"), right.unwrap_or("}}"))
+    parser::parse(
+        source,
+        left.unwrap_or("{{"),
+        right.unwrap_or("}}"),
+        task_functions::look_up,
+    )
 }
 
 /// Describes the first mistake in the text that a job has for a template, such as an unknown function.

@@ -13,12 +13,13 @@ use revoada_core::go_syntax::{parse_bool, query_escape};
 use ring::{digest, hmac};
 
 use super::formats;
+use super::host::{HostName, HostNames};
 use super::limits::{NESTING_MAX, REGEX_BYTES_MAX, REGEX_INPUT_BYTES_MAX, STEP_BYTES};
-use super::sources::TemplateSources;
 use super::value::GoValue::{Bool, Float, Int, List, Map, Nil, Text};
 use super::value::{Evaluated, GoValue, require_room};
 
 /// A function with the numbers of arguments that it takes.
+#[derive(Clone, Copy)]
 pub(super) struct TemplateFunction {
     pub name: &'static str,
     least: usize,
@@ -27,14 +28,15 @@ pub(super) struct TemplateFunction {
 }
 
 /// The code of a function.
+#[derive(Clone, Copy)]
 pub(super) enum FunctionBody {
     /// Returns the first argument with this truth without evaluating the others, or else the last one.
     FirstThatIs(bool),
     /// Looks into a value, in a time that does not depend on its size.
     Lookup(fn(&[GoValue]) -> Evaluated),
     Pure(fn(&[GoValue]) -> Evaluated),
-    /// Reads the task's environment, variables or services.
-    Source(fn(&TemplateSources<'_>, &[GoValue]) -> Evaluated),
+    /// The host runs it.
+    OfHost,
 }
 
 const ANY: usize = usize::MAX;
@@ -54,15 +56,6 @@ const fn pure(name: &'static str, count: usize, apply: fn(&[GoValue]) -> Evaluat
 
 const fn variadic(name: &'static str, least: usize, apply: fn(&[GoValue]) -> Evaluated) -> TemplateFunction {
     row(name, least, ANY, FunctionBody::Pure(apply))
-}
-
-const fn source(
-    name: &'static str,
-    least: usize,
-    most: usize,
-    apply: fn(&TemplateSources<'_>, &[GoValue]) -> Evaluated,
-) -> TemplateFunction {
-    row(name, least, most, FunctionBody::Source(apply))
 }
 
 static FUNCTIONS: &[TemplateFunction] = &[
@@ -95,29 +88,6 @@ static FUNCTIONS: &[TemplateFunction] = &[
     variadic("urlquery", 0, |a| Ok(query_escape(&formats::print(a)).into())),
     variadic("html", 0, |a| Ok(escape(&formats::print(a), html_entity))),
     variadic("js", 0, |a| Ok(escape(&formats::print(a), js_escape))),
-    // The task's.
-    source("env", 1, 1, |s, a| Ok(s.env(a[0].text()?).unwrap_or("").into())),
-    source("envOrDefault", 2, 2, |s, a| {
-        Ok(s.env(a[0].text()?).unwrap_or(a[1].text()?).into())
-    }),
-    source("mustEnv", 1, 1, |s, a| s.required_env(a[0].text()?)),
-    source("key", 1, 1, |s, a| s.required_key(a[0].text()?)),
-    source("keyExists", 1, 1, |s, a| Ok(Bool(s.key(a[0].text()?)?.is_some()))),
-    source("keyOrDefault", 2, 2, |s, a| {
-        let found = s.key(a[0].text()?)?.filter(|value| !value.is_empty());
-        Ok(found.unwrap_or(a[1].text()?).into())
-    }),
-    source("nomadVar", 1, 1, |s, a| s.required_variable(a[0].text()?)),
-    source("nomadVarExists", 1, 1, |s, a| {
-        Ok(Bool(s.variable(a[0].text()?)?.is_some()))
-    }),
-    source("nomadVarList", 0, 1, |s, a| s.variable_list(a.first(), false)),
-    source("nomadVarListSafe", 0, 1, |s, a| s.variable_list(a.first(), true)),
-    source("nomadService", 1, 3, |s, a| s.nomad_service(a)),
-    source("nomadServices", 0, 1, |s, _| Ok(s.catalog())),
-    source("service", 1, 2, |s, a| s.consul_service(a)),
-    source("services", 0, 1, |s, _| Ok(s.catalog())),
-    source("timestamp", 0, 1, |s, a| s.timestamp(a.first())),
     // Strings.
     pure("toLower", 1, |a| Ok(a[0].text()?.to_lowercase().into())),
     pure("toUpper", 1, |a| Ok(a[0].text()?.to_uppercase().into())),
@@ -280,31 +250,19 @@ const SPRIG_ALIASES: [(&str, &str); 17] = [
 ];
 
 /// Returns the function with this name, or the reason why there is none.
-pub(super) fn named(name: &str) -> Result<&'static TemplateFunction, String> {
+pub(super) fn named(name: &str, of_host: HostNames) -> Result<TemplateFunction, String> {
     let alias = SPRIG_ALIASES
         .iter()
         .find(|alias| name.strip_prefix("sprig_") == Some(alias.0));
     let wanted = alias.map_or(name, |alias| alias.1);
-    FUNCTIONS
-        .iter()
-        .find(|function| function.name == wanted)
-        .ok_or_else(|| {
-            let reason = match name {
-                "file" | "writeToFile" => {
-                    "templates cannot read or write the node's files; use a variable or an artifact"
-                }
-                "sockaddr" => {
-                    "use `env \"attr.unique.network.ip-address\"` for the node's address; set another one in the `meta` of \
-                     each node, and use `env \"meta.NAME\"`"
-                }
-                "plugin" => "templates cannot run programs; use a prestart task",
-                "executeTemplate" => "use the action `template`",
-                "secret" | "secrets" | "pkiCert" => "Vault is not supported; use nomadVar",
-                "ls" | "safeLs" | "tree" | "safeTree" => "Consul is not supported; use nomadVar or nomadVarList",
-                _ => return format!("function {name:?} not defined"),
-            };
-            format!("function {name:?} is disabled: {reason}")
-        })
+    if let Some(function) = FUNCTIONS.iter().find(|function| function.name == wanted) {
+        return Ok(*function);
+    }
+    match of_host(name) {
+        Some(HostName::Function { name, least, most }) => Ok(row(name, least, most, FunctionBody::OfHost)),
+        Some(HostName::Disabled(reason)) => Err(format!("function {name:?} is disabled: {reason}")),
+        None => Err(format!("function {name:?} not defined")),
+    }
 }
 
 impl TemplateFunction {

@@ -3,9 +3,9 @@
 use std::time::Instant;
 
 use super::functions::{FunctionBody, TemplateFunction};
+use super::host::TemplateHost;
 use super::limits::{CALL_DEPTH_MAX, RENDER_TIME_MAX, STEP_BYTES, STEPS_MAX};
 use super::parser::{TemplateBranch, TemplateNode, TemplateOperand, TemplatePipeline, TemplateTerm, TemplateTree};
-use super::sources::TemplateSources;
 use super::value::{Evaluated, GoValue, require_room};
 
 /// The way in which statements ended.
@@ -18,7 +18,7 @@ enum LoopFlow {
 
 struct TemplateRun<'a> {
     tree: &'a TemplateTree<'a>,
-    sources: &'a TemplateSources<'a>,
+    host: &'a dyn TemplateHost,
     is_strict: bool,
     /// The variables in scope, innermost last.
     variables: Vec<(&'a str, GoValue)>,
@@ -29,10 +29,10 @@ struct TemplateRun<'a> {
 }
 
 /// Returns the text of a template. With `is_strict`, a key that a map lacks is an error. An error begins with its line.
-pub(super) fn run(tree: &TemplateTree<'_>, sources: &TemplateSources<'_>, is_strict: bool) -> Result<String, String> {
+pub(super) fn run(tree: &TemplateTree<'_>, host: &dyn TemplateHost, is_strict: bool) -> Result<String, String> {
     let mut run = TemplateRun {
         tree,
-        sources,
+        host,
         is_strict,
         variables: vec![("$", GoValue::Nil)],
         output: String::new(),
@@ -52,8 +52,8 @@ impl<'a> TemplateRun<'a> {
         if self.steps > STEPS_MAX {
             return Err(format!("the template takes more than {STEPS_MAX} steps"));
         }
-        if Instant::now() > self.sources.deadline {
-            return Err(format!("the task's templates take more than {RENDER_TIME_MAX:?}"));
+        if Instant::now() > self.host.deadline() {
+            return Err(format!("the templates take more than {RENDER_TIME_MAX:?}"));
         }
         Ok(())
     }
@@ -267,18 +267,17 @@ impl<'a> TemplateRun<'a> {
             values.push(value);
         }
         values.extend(piped);
-        let result = self.apply(&function.body, values);
+        let result = self.apply(function, values);
         result.map_err(|error| format!("error calling {}: {error}", function.name))
     }
 
-    fn apply(&mut self, body: &FunctionBody, mut values: Vec<GoValue>) -> Evaluated {
-        let result = match body {
+    fn apply(&mut self, function: &TemplateFunction, mut values: Vec<GoValue>) -> Evaluated {
+        let result = match function.body {
             FunctionBody::FirstThatIs(_) => return Ok(values.pop().unwrap_or(GoValue::Nil)),
             FunctionBody::Lookup(apply) => return apply(&values),
-            FunctionBody::Source(apply) => {
-                self.sources.is_read.set(true);
-                self.spend(self.sources.assignment.services.len() + self.sources.assignment.variables.len())?;
-                apply(self.sources, &values)?
+            FunctionBody::OfHost => {
+                self.spend(self.host.item_count())?;
+                self.host.call(function.name, &values)?
             }
             FunctionBody::Pure(apply) => {
                 for value in &values {

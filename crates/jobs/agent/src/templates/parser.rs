@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::functions::{self, TemplateFunction};
+use super::host::HostNames;
 use super::lexer::{self, ActionToken, TemplatePiece};
 use super::limits::NESTING_MAX;
 use super::value::GoValue;
@@ -56,7 +57,7 @@ pub(super) enum TemplateTerm<'a> {
     Dot,
     Variable(&'a str),
     Literal(GoValue),
-    Function(&'static TemplateFunction),
+    Function(TemplateFunction),
     Nested(TemplatePipeline<'a>),
 }
 
@@ -73,16 +74,23 @@ struct TemplateParser<'a> {
     line: usize,
     depth: usize,
     in_range: bool,
+    of_host: HostNames,
 }
 
 /// Reads a template. An error begins with its line.
-pub(super) fn parse<'a>(text: &'a str, left: &str, right: &str) -> Result<TemplateTree<'a>, String> {
+pub(super) fn parse<'a>(
+    text: &'a str,
+    left: &str,
+    right: &str,
+    of_host: HostNames,
+) -> Result<TemplateTree<'a>, String> {
     let mut parser = TemplateParser {
         pieces: lexer::split(text, left, right)?.into_iter(),
         defined: BTreeMap::new(),
         line: 1,
         depth: 0,
         in_range: false,
+        of_host,
     };
     let error = match parser.statements() {
         Ok((body, BlockEnd::File)) => {
@@ -264,7 +272,7 @@ impl<'a> TemplateParser<'a> {
                 },
                 ActionToken::Word(word) => {
                     let (name, fields) = word.split_once('.').unwrap_or((word, ""));
-                    (TemplateTerm::Function(functions::named(name)?), fields)
+                    (TemplateTerm::Function(functions::named(name, self.of_host)?), fields)
                 }
                 ActionToken::Open => self.nested(tokens)?,
                 _ => return Err("unexpected comma or assignment in operand".into()),

@@ -304,7 +304,10 @@ fn no_cut_of_a_template_panics() {
             &whole[..start],
             &format!("{}{}", &whole[..start], &whole[start + letter.len_utf8()..]),
         ] {
-            drop(parser::parse(text, "{{", "}}").and_then(|tree| interpreter::run(&tree, &sources, false)));
+            drop(
+                parser::parse(text, "{{", "}}", task_functions::look_up)
+                    .and_then(|tree| interpreter::run(&tree, &sources, false)),
+            );
             drop(formats::printf(text, &[value::GoValue::Int(1)]));
         }
     }
