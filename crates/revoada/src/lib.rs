@@ -44,8 +44,6 @@ pub use revoada_bridges::kube::{KubeApiServerBackend, KubeConfig};
 pub use revoada_bridges::nomad::{NomadConfig, NomadHttpBackend};
 #[cfg(feature = "systemd")]
 pub use revoada_bridges::systemd::{SystemdConfig, SystemdDbusBackend};
-#[allow(deprecated, reason = "released programs import it from here")]
-pub use revoada_core::declaration::ClusterCoherenceError;
 pub use revoada_core::declaration::{
     ClusterDeclaration, FabricFace, FabricStrategy, FaceKind, InvalidDeclaration, ReconciliationCadence,
 };

@@ -12,7 +12,6 @@ pub mod declaration;
 pub mod error;
 pub mod feature_level;
 pub mod fencing;
-pub mod genesis;
 pub mod go_syntax;
 pub mod host_port;
 pub mod image_name;

@@ -82,15 +82,3 @@ pub use revoada_supervise::{LogPart, LogPosition, log_begin, log_part};
 pub use revoada_system::unix_socket::connect as connect_control;
 pub use roster::{ElectionTiming, EtcdMemberSettings};
 pub use served::{unserved, unserved_content};
-
-/// The name of [`ClusterNode`] in the first release.
-#[deprecated(since = "0.2.0", note = "use `ClusterNode`")]
-pub type Node = ClusterNode;
-
-/// The name of [`RunningNode`] in the first release.
-#[deprecated(since = "0.2.0", note = "use `RunningNode`")]
-pub type Running = RunningNode;
-
-/// The name of [`NodeOutcome`] in the first release.
-#[deprecated(since = "0.2.0", note = "use `NodeOutcome`")]
-pub type Stopped = NodeOutcome;

@@ -72,27 +72,3 @@ pub use quota::{InvalidQuota, Quota};
 pub use resource_cache::{ExistingResource, MirrorKeyspace, NumberedResource, ObservedResource};
 pub use resources::{ApplyAction, ApplyResult, KindFilter, StoredResource};
 pub use watch::{WatchEvent, WatchRequest, WatchStream};
-
-/// The name of [`StoredResource`] in the first release.
-#[deprecated(since = "0.2.0", note = "use `StoredResource`")]
-pub type Got = StoredResource;
-
-/// The name of [`ResourcePage`] in the first release.
-#[deprecated(since = "0.2.0", note = "use `ResourcePage`")]
-pub type Listing = ResourcePage;
-
-/// The name of [`DeleteResult`] in the first release.
-#[deprecated(since = "0.2.0", note = "use `DeleteResult`")]
-pub type Deleted = DeleteResult;
-
-/// The name of [`SnapshotResult`] in the first release.
-#[deprecated(since = "0.2.0", note = "use `SnapshotResult`")]
-pub type Snapshotted = SnapshotResult;
-
-/// The name of [`RestoreResult`] in the first release.
-#[deprecated(since = "0.2.0", note = "use `RestoreResult`")]
-pub type Restored = RestoreResult;
-
-/// The name of [`ApplyResult`] in the first release.
-#[deprecated(since = "0.2.0", note = "use `ApplyResult`")]
-pub type Applied = ApplyResult;

@@ -255,12 +255,6 @@ impl Cluster {
         nodes.forget_holder();
         granted
     }
-
-    /// The former name of [`Self::request_role`].
-    #[deprecated(since = "0.4.0", note = "use `request_role`")]
-    pub async fn role_wish(&self, node: &str, role_request: RoleRequest, wait: bool) -> Result<GrantedRoleRequest> {
-        self.request_role(node, role_request, wait).await
-    }
 }
 
 /// Puts a start that failed or was dropped back to stopped.

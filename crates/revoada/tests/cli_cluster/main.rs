@@ -364,10 +364,10 @@ fn a_recovered_node_serves_when_the_command_returns_and_the_others_rejoin() {
 
 #[test]
 fn a_cluster_with_the_etcd_api_prints_its_endpoints_and_serves_them() {
-    let cluster = Cluster::up(&["--face", "etcd", "--topology", "solo", "--nodes", "1"]);
+    let cluster = Cluster::up(&["--api", "etcd", "--topology", "solo", "--nodes", "1"]);
     let record: Value = serde_json::from_slice(&std::fs::read(cluster.path("cluster/cluster.json")).unwrap()).unwrap();
     let address = record["nodes"][0]["etcd"].as_str().unwrap();
-    let again = cluster.run(&["up", "--detach", "--face", "etcd"]);
+    let again = cluster.run(&["up", "--detach", "--api", "etcd"]);
     let line = format!("\nexport ETCDCTL_ENDPOINTS=http://{address}\n");
     for reported in [&again, &cluster.run(&["status"])] {
         assert!(reported.stdout.ends_with(&line), "{}", reported.stdout);
@@ -392,9 +392,9 @@ fn a_cluster_with_the_etcd_api_prints_its_endpoints_and_serves_them() {
     );
     assert!(asked("/health").contains(r#""health":"true""#), "{}", asked("/health"));
 
-    let other = cluster.run(&["up", "--detach", "--face", "pure-raft"]);
+    let other = cluster.run(&["up", "--detach", "--api", "pure-raft"]);
     assert_eq!(other.code, 6, "{}", other.stderr);
-    let unknown = cluster.run(&["up", "--detach", "--face", "etc"]);
+    let unknown = cluster.run(&["up", "--detach", "--api", "etc"]);
     assert_eq!(unknown.code, 2, "{}", unknown.stderr);
 }
 

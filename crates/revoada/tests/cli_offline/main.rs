@@ -420,7 +420,7 @@ fn keys_and_a_cluster_file_are_made_by_hand() {
     let (cluster_file, token) = (folder.path("genesis.json"), folder.path("token"));
     let (cluster_file, token) = (cluster_file.display().to_string(), token.display().to_string());
     let create = [
-        "genesis",
+        "cluster-file",
         "create",
         "--declaration",
         &declaration,
@@ -437,7 +437,7 @@ fn keys_and_a_cluster_file_are_made_by_hand() {
         let again = folder.run(&["key", &key]).stdout;
         assert_eq!(again.trim(), made.json()["id"].as_str().unwrap());
         arguments.extend([
-            "--founder".to_owned(),
+            "--member".to_owned(),
             format!("node-{number}={},zone=z{number}", again.trim()),
         ]);
     }
@@ -447,7 +447,9 @@ fn keys_and_a_cluster_file_are_made_by_hand() {
     let made = folder.run(&arguments);
     assert_eq!(made.code, 0, "{}", made.stderr);
     assert_eq!(std::fs::read_to_string(&token).unwrap().trim().len(), 64);
-    let shown = folder.run(&["genesis", "show", &cluster_file, "-o", "json"]).json();
+    let shown = folder
+        .run(&["cluster-file", "show", &cluster_file, "-o", "json"])
+        .json();
     assert_eq!(shown["founders"].as_array().unwrap().len(), 3);
     assert_eq!(shown["token"], true);
 

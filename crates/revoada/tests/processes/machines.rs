@@ -103,7 +103,7 @@ fn units_stay_when_the_node_that_serves_their_machine_is_killed() {
         "machines::units_stay_when_the_node_that_serves_their_machine_is_killed",
         |world| async move {
             let shell = Shell::new(&world.folder);
-            shell.run("revoada up --detach --face systemd --topology quorum-3m --nodes 3");
+            shell.run("revoada up --detach --api systemd --topology quorum-3m --nodes 3");
             shell.put(
                 "hello.service",
                 "[Service]\nExecStart=/bin/sleep 4000\n\n[Install]\nWantedBy=multi-user.target\n",
@@ -130,7 +130,7 @@ fn a_pod_stays_when_the_node_that_serves_its_machine_is_killed_and_is_deleted_wi
         |world| async move {
             world.import("podman", &[]).await;
             let shell = Shell::new(&world.folder);
-            shell.run("revoada up --detach --face bare-metal-supervisor --topology quorum-3m --nodes 3");
+            shell.run("revoada up --detach --api bare-metal-supervisor --topology quorum-3m --nodes 3");
             // It ignores the request to stop, so its whole grace period passes: the 30 s of Kubernetes.
             shell.put(
                 "pod.yaml",

@@ -91,18 +91,8 @@ impl ClusterFile {
         Self::check(declaration, initial_members, token_digest, false)
     }
 
-    /// The former name of [`Self::validate`].
-    #[deprecated(since = "0.7.0", note = "use `validate`")]
-    pub fn prove(
-        declaration: ClusterDeclaration,
-        initial_members: impl IntoIterator<Item = (NodeId, InitialMember)>,
-        token_digest: Option<Digest>,
-    ) -> Result<Self, InitialMembersError> {
-        Self::validate(declaration, initial_members, token_digest)
-    }
-
     /// Validates the contents of a cluster file for a cluster that starts with fewer nodes than its topology requires,
-    /// because other machines join it later. Versions below feature level 2 refuse its file.
+    /// because other machines join it later.
     ///
     /// # Errors
     /// [`InitialMembersError`], which names the invalid member.
@@ -210,12 +200,6 @@ impl ClusterFile {
     /// Returns the initial members, by key.
     pub fn initial_members(&self) -> &BTreeMap<NodeId, InitialMember> {
         &self.initial_members
-    }
-
-    /// The former name of [`Self::initial_members`].
-    #[deprecated(since = "0.7.0", note = "use `initial_members`")]
-    pub fn founders(&self) -> &BTreeMap<NodeId, InitialMember> {
-        self.initial_members()
     }
 
     /// Returns the digest of the token with which the initial members admit each other, if they use one.

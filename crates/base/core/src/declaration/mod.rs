@@ -59,10 +59,6 @@ pub(crate) use format::parse as parse_tree;
 pub(crate) use tree::DocumentTree;
 pub(crate) use validation::is_name;
 
-/// The name of [`InvalidDeclaration`] in the first release.
-#[deprecated(since = "0.7.0", note = "use `InvalidDeclaration`")]
-pub type ClusterCoherenceError = InvalidDeclaration;
-
 use crate::topology::TopologyStrategy;
 use file::DeclarationFile;
 use reader::DeclarationReader;
@@ -293,12 +289,6 @@ impl ClusterDeclaration {
             return Err(InvalidDeclaration { findings });
         }
         Ok(Self::seal(draft, findings))
-    }
-
-    /// The former name of [`Self::validate`].
-    #[deprecated(since = "0.7.0", note = "use `validate`")]
-    pub fn prove(draft: DraftDeclaration) -> Result<Self, InvalidDeclaration> {
-        Self::validate(draft)
     }
 
     fn seal(draft: DraftDeclaration, findings: Vec<DeclarationFinding>) -> Self {

@@ -171,21 +171,6 @@ pub async fn initial_members(
     Ok(pins)
 }
 
-/// The former name of [`initial_members`].
-#[deprecated(since = "0.7.0", note = "use `initial_members`")]
-pub async fn founders(
-    folder: &Path,
-    group: &InitialCluster,
-    my_urls: &[String],
-    key: &NodeKey,
-    introductions: &IntroductionServer,
-) -> Result<MemberIdentity, GroupBootstrapError> {
-    initial_members(folder, group, my_urls, key, introductions).await
-}
-
-/// The former name of [`GroupBootstrapError`].
-pub use GroupBootstrapError as FoundError;
-
 /// Joins the members of `group` as the member that was added with `my_urls`. Keeps trying for as long as one of them
 /// answers.
 ///

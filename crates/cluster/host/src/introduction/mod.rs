@@ -35,7 +35,7 @@ use revoada_system::durable_file::{self, FileReaders};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-pub use meet::{FoundError, GroupBootstrapError, JoinError};
+pub use meet::{GroupBootstrapError, JoinError};
 pub use messages::MembershipStatus;
 pub use port::{IntroductionServer, PeerListenAddress, PeerPort, PeerTls};
 pub use revoada_node::member_ids::InitialCluster;
@@ -120,12 +120,6 @@ impl MemberIdentity {
     /// Path of a member's cluster file in its data folder.
     pub fn cluster_file_path(folder: &Path) -> PathBuf {
         folder.join(CLUSTER_FILE)
-    }
-
-    /// The former name of [`Self::cluster_file_path`].
-    #[deprecated(since = "0.7.0", note = "use `cluster_file_path`")]
-    pub fn genesis_path(folder: &Path) -> PathBuf {
-        Self::cluster_file_path(folder)
     }
 
     /// Reads the stored identity of a member; none if it was never introduced.

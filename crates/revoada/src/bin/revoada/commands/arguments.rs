@@ -76,7 +76,7 @@ pub struct GlobalFlags {
     pub verbose: u8,
 }
 
-/// Every command. Where one was renamed, help shows the name that other tools use, and the older one is an alias.
+/// Every command.
 #[derive(Debug, Subcommand)]
 pub enum CliCommand {
     /// Starts or resumes a cluster on this machine
@@ -93,9 +93,6 @@ pub enum CliCommand {
     Admit(commands::access::join_token::AdmitArguments),
     /// Lets an untrusted node hold the cluster's data, vote and lead
     Trust(commands::access::trust::TrustArguments),
-    /// Renews the token for the API over HTTPS
-    #[command(hide = true)]
-    ApiToken(commands::access::api_token::ApiTokenArguments),
     /// Removes this machine from its cluster, and deletes its node
     Leave(commands::machine::leave::LeaveArguments),
     /// Permanently removes a node, whether it is up or down
@@ -262,7 +259,6 @@ Examples:
     /// Creates a node's key or shows its id, for your own servers
     Key(commands::cluster::key::KeyArguments),
     /// Creates or shows a cluster file, for your own servers
-    #[command(alias = "genesis")]
     ClusterFile(commands::cluster::cluster_file::ClusterFileArguments),
     /// Installs this program for all users, or removes it
     Install(commands::machine::install::InstallArguments),
@@ -309,7 +305,6 @@ impl CliCommand {
             | Self::Undo(_)
             | Self::PortForward(_)
             | Self::Certs(_)
-            | Self::ApiToken(_)
             | Self::Token(_)
             | Self::User(_)
             | Self::Can(_)
@@ -398,18 +393,10 @@ mod tests {
     }
 
     #[test]
-    fn older_names_of_commands_and_flags_are_accepted() {
+    fn the_token_of_a_cluster_file_may_stand_before_or_after_the_command() {
         let parsed = |line: &str| Arguments::try_parse_from(line.split(' ')).unwrap();
-        let CliCommand::Up(up) = parsed("revoada up --face etcd").command else {
-            panic!("up")
-        };
-        assert_eq!(up.api.as_deref(), Some("etcd"));
-        assert!(matches!(
-            parsed("revoada api-token renew --yes").command,
-            CliCommand::ApiToken(_)
-        ));
         let create = format!(
-            "revoada genesis create --declaration a --founder node-1={} --out b",
+            "revoada cluster-file create --declaration a --member node-1={} --out b",
             "ab".repeat(32)
         );
         for token in ["revoada --token c", "revoada"] {

@@ -15,7 +15,7 @@ pub mod trial;
 use futures::future::{LocalBoxFuture, ready};
 use revoada_store::admin::RoleRequest;
 
-use self::access::{api_token, audit, can, certs, context, join_token, login, token, trust, user};
+use self::access::{audit, can, certs, context, join_token, login, token, trust, user};
 use self::apps::{deploy, image, ingress, job, logs_exec, network, ps, volume};
 use self::arguments::CliCommand;
 use self::cluster::{
@@ -37,7 +37,6 @@ pub async fn run(context: &CommandContext, command: CliCommand) -> CommandOutcom
         CliCommand::Init(arguments) => Box::pin(async move { init::run(context, &arguments).await }),
         CliCommand::Install(arguments) => Box::pin(async move { install::run(context, &arguments).await }),
         CliCommand::Join(arguments) => Box::pin(async move { join::run(context, &arguments).await }),
-        CliCommand::ApiToken(arguments) => Box::pin(async move { api_token::run(context, &arguments).await }),
         CliCommand::JoinToken(arguments) => Box::pin(async move { join_token::run(context, &arguments).await }),
         CliCommand::Admit(arguments) => Box::pin(async move { join_token::admit(context, &arguments).await }),
         CliCommand::Trust(arguments) => Box::pin(async move { trust::run(context, &arguments).await }),

@@ -1,8 +1,7 @@
-//! `api-token`: renews the token for the native API over TLS.
+//! `token rotate operator`: replaces the operator's token for the native API over TLS.
 
 use std::path::{Path, PathBuf};
 
-use clap::{Args, Subcommand};
 use revoada_core::access::{OPERATOR, token_digest};
 use revoada_core::error::ErrorKind;
 use revoada_store::access::users::TOKEN_PREFIX;
@@ -12,42 +11,6 @@ use serde_json::json;
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::local::make::random_hex;
-
-/// Renews the token for the API over HTTPS
-#[derive(Debug, Args)]
-#[command(after_help = "\
-Example:
-  revoada api-token renew
-
-This is the older name of `revoada token rotate operator`.")]
-pub struct ApiTokenArguments {
-    #[command(subcommand)]
-    pub what: ApiTokenCommand,
-}
-
-/// The subcommands of `api-token`.
-#[derive(Debug, Subcommand)]
-pub enum ApiTokenCommand {
-    /// Replaces the token; the old one stops working immediately
-    #[command(after_help = "\
-Examples:
-  revoada api-token renew
-  revoada --endpoint https://db-1:7200 --token token api-token renew
-
-The command writes the new token into the file of the former one, which only its
-owner can read. Whoever has it may do everything over HTTPS. After the removal
-of a node that may have the token, the cluster refuses it until it is renewed.")]
-    Renew {
-        /// Skips the confirmation prompt, which appears when only the current context selects the cluster
-        #[arg(long)]
-        yes: bool,
-    },
-}
-
-pub async fn run(context: &CommandContext, arguments: &ApiTokenArguments) -> CommandOutcome {
-    let ApiTokenCommand::Renew { yes } = arguments.what;
-    rotate(context, None, yes).await
-}
 
 /// Replaces the token, and writes the new one to `to`, or else to the file of the former.
 pub async fn rotate(context: &CommandContext, to: Option<PathBuf>, yes: bool) -> CommandOutcome {
@@ -124,8 +87,6 @@ async fn must_not_need(context: &CommandContext, pending: &Path) -> Result<(), C
     }
     // Unlike `status`, this needs a majority: without one, the interrupted rotation may still commit later.
     match context.call(async |client| client.tokens().await).await {
-        // An older node has no such list.
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         Err(error) if error.kind() == ErrorKind::Unauthenticated => Err(error.hint(format!(
             "an interrupted rotation may have left the valid token in {}: try it with `status`, and then rename it",
             pending.display()
@@ -136,12 +97,7 @@ async fn must_not_need(context: &CommandContext, pending: &Path) -> Result<(), C
 
 /// Refuses a caller whose token file is its own, not that of `operator`: the new token would overwrite it.
 async fn refuse_other_users(context: &CommandContext) -> Result<(), CliError> {
-    let user = match context.call(async |client| client.login_info().await).await {
-        Ok(info) => info.user,
-        // An older node has no other users.
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
-        Err(error) => return Err(error),
-    };
+    let user = context.call(async |client| client.login_info().await).await?.user;
     // The last two are the callers of a control socket.
     if user == OPERATOR || user == "root" || user.starts_with("uid ") {
         return Ok(());

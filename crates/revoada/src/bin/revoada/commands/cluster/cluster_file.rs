@@ -64,7 +64,7 @@ pub struct ClusterFileCreateArguments {
     #[arg(long, value_name = "FILE")]
     pub declaration: PathBuf,
     /// Initial member: NAME=ID[,zone=ZONE][,rack=RACK]; repeatable
-    #[arg(long = "member", alias = "founder", value_name = "NAME=ID[,zone=Z]", required = true)]
+    #[arg(long = "member", value_name = "NAME=ID[,zone=Z]", required = true)]
     pub members: Vec<InitialMemberText>,
     /// File to write
     #[arg(long, value_name = "FILE", value_parser = crate::commands::resources::files::replaced_file())]

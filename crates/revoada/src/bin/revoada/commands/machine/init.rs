@@ -175,7 +175,7 @@ pub struct InitArguments {
     #[arg(long, value_name = "FILE", conflicts_with = "name")]
     pub declaration: Option<PathBuf>,
     /// API to serve besides revoada's own, as with `revoada up`: jobs, kubernetes or etcd
-    #[arg(long, alias = "face", value_name = "KIND", conflicts_with = "declaration")]
+    #[arg(long, value_name = "KIND", conflicts_with = "declaration")]
     pub api: Option<String>,
     /// Prints the declaration, in YAML with explanations, and changes nothing
     #[arg(long)]
