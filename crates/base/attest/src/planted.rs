@@ -78,8 +78,8 @@ pub enum Bug {
     FencesAtOnce,
     /// A leader renews the leases of fenced nodes without a confirmation by other nodes.
     RenewsAlone,
-    /// The declaration changes while some nodes run a version that cannot read the change.
-    DeclaresEarly,
+    /// The leader of an old cluster writes before it has raised the feature level.
+    WritesBelowOldestLevel,
     /// The leader lets one node after the other try a declaration with which none can start.
     IgnoresRefusals,
     /// An untrusted node may connect as if it were a member.
@@ -129,7 +129,7 @@ impl Bug {
         ("declares-blindly", Self::DeclaresBlindly),
         ("fences-at-once", Self::FencesAtOnce),
         ("renews-alone", Self::RenewsAlone),
-        ("declares-early", Self::DeclaresEarly),
+        ("writes-below-oldest-level", Self::WritesBelowOldestLevel),
         ("ignores-refusals", Self::IgnoresRefusals),
         ("trusts-every-node", Self::TrustsEveryNode),
         ("fences-jobs-early", Self::FencesJobsEarly),

@@ -5,16 +5,13 @@
 //! then each node can go back to the previous version. Rejected: comparing version numbers, which reveals nothing about
 //! formats and forbids skipping a release that changed none.
 //!
+//! A program serves two levels: [`FeatureLevel::OLDEST_SERVED`], which is that of the release before it, and its own. It
+//! reads the data of all lower levels, but works with no program that old. So the leader of such a cluster raises the
+//! level by itself before it writes anything, and every node assumes that this has happened.
+//!
 //! | level | first version | what it adds |
 //! |---|---|---|
-//! | 0 | 0.1.0 | |
-//! | 1 | 0.2.0 | the log entry that raises the level; checkpoints of format 2; snapshots without the secret that signs etcd logins; values up to 32 MiB, and more operations in a transaction |
-//! | 2 | 0.3.0 | machines join with a permit, and nodes are removed; cluster files of clusters that start with one node |
-//! | 3 | 0.4.0 | the declaration can be changed |
-//! | 4 | 0.5.0 | users, roles and tokens; the authors and last versions of resources; one CA for the HTTPS API; the requesters of role changes and permits; addresses in `audit.log` |
-//! | 5 | 0.6.0 | jobs; untrusted nodes, and permits for many machines |
-//! | 6 | 0.7.0 | the records of images, files and rollouts; `strategy.content` in the declaration |
-//! | 7 | 0.8.0 | the leader decides when a node can be removed; the records of volumes and of their transfers; the services and component settings of Kubernetes in the declaration |
+//! | 7 | 0.8.0 | |
 //! | 8 | 0.9.0 | no format: only members of 0.9.0 or newer are admitted |
 
 use std::fmt;
@@ -22,33 +19,38 @@ use std::fmt;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 
+/// The first version with [`FeatureLevel::OLDEST_SERVED`], and so the oldest one that runs in a cluster with this one.
+pub const OLDEST_SERVED_VERSION: &str = "0.8.0";
+
+/// Orders versions by their numbers, a pre-release before its release. An unknown one is older than all others.
+pub fn version_order(version: &str) -> Vec<u64> {
+    let numbers = version.split('-').next().unwrap_or_default().split('.');
+    let mut order: Vec<u64> = numbers.filter_map(|number| number.parse().ok()).collect();
+    if !order.is_empty() {
+        order.push(u64::from(!version.contains('-')));
+    }
+    order
+}
+
+/// Returns true if a version is older than [`OLDEST_SERVED_VERSION`].
+pub fn is_too_old(version: &str) -> bool {
+    version_order(version) < version_order(OLDEST_SERVED_VERSION)
+}
+
 /// The level that a cluster has committed. One above [`FeatureLevel::NEWEST`] cannot be deserialized.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize)]
 #[serde(transparent)]
 pub struct FeatureLevel(u32);
 
 impl FeatureLevel {
-    /// The level of a cluster that was bootstrapped before there were levels.
+    /// The level of a cluster file that names none. The replay of its log keeps lower limits until the level rises.
     pub const FIRST: Self = Self(0);
+    /// The level from which the replay of a log accepts untrusted nodes.
+    pub(crate) const UNTRUSTED_NODES: Self = Self(5);
+    /// The lowest level at which this version writes.
+    pub const OLDEST_SERVED: Self = Self(7);
     /// The highest level that this version reads and writes.
     pub const NEWEST: Self = Self(8);
-    /// The level from which machines can join, and nodes can be removed.
-    pub const JOINS: Self = Self(2);
-    /// The level from which the declaration can be changed.
-    pub const DECLARES: Self = Self(3);
-    /// The level from which nodes can be fenced.
-    pub const FENCES: Self = Self(3);
-    /// The level from which a cluster has users, and records who changed a resource. An older node would ignore a
-    /// revocation.
-    pub const USERS: Self = Self(4);
-    /// The level from which a cluster runs jobs, and can have untrusted nodes.
-    pub const JOBS: Self = Self(5);
-    /// The level from which nodes share images and files.
-    pub const CONTENT: Self = Self(6);
-    /// The level from which the leader refuses a removal that a subsystem blocks.
-    pub const REMOVAL_BLOCKERS: Self = Self(7);
-    /// The level from which a declaration has the services of Kubernetes, and the settings of its components.
-    pub const KUBERNETES_OPTIONS: Self = Self(7);
 
     /// Returns the level with this number.
     ///
@@ -230,6 +232,13 @@ mod tests {
             );
             file.written("state in a checkpoint", &checkpoint(&state));
         });
+    }
+
+    #[test]
+    fn versions_are_ordered_by_number() {
+        assert!(version_order("0.10.0") > version_order("0.9.1") && version_order("") < version_order("0.1.0"));
+        let versions = ["", "0.1.0", "0.7.0", "0.8.0-rc1", "0.8.0", "0.10.0", "1.0.0"];
+        assert_eq!(versions.map(is_too_old), [true, true, true, true, false, false, false]);
     }
 
     #[test]

@@ -81,7 +81,7 @@ impl RoutePermission {
             (true, "audit", ..) => confirmed(Get, AUDIT_LOGS),
             (true, "certs", ..) | (true, "kubernetes", "certs", _) => confirmed(Get, CERTIFICATES),
             (true, "kubernetes", "nodes", _) if fourth == "logs" => confirmed(Get, NODE_LOGS),
-            (false, "nodes", _, "promote" | "demote" | "drain" | "may-drain" | "quarantine" | "restore" | "excuse")
+            (false, "nodes", _, "promote" | "demote" | "drain" | "quarantine" | "restore" | "excuse")
             | (false, "nodes", _, "try-drain")
             | (false, "kubernetes", "nodes", _) => confirmed(Update, NODES),
             (false, "nodes", _, "remove" | "try-remove") | (false, "shutdown", ..) => confirmed(Delete, NODES),

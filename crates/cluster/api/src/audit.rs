@@ -131,7 +131,7 @@ impl AuditedRequest {
             (false, "ingress", "enable", _) => (Always, "enable", "IngressSettings", ""),
             (false, "ingress", "retry", _) => (Always, "retry", "Certificates", "ingress"),
             (false, "ingress", "disable", _) => (Always, "disable", "IngressSettings", ""),
-            (true, ..) | (_, "can" | "versions", ..) | (_, "nodes", _, "may-drain") => (Refused, plain, path, ""),
+            (true, ..) | (_, "can" | "versions", ..) => (Refused, plain, path, ""),
             (_, "content", _, "") => (Always, "create", "File", parameter(uri, "name")),
             (_, "content", _, name) if fourth.is_empty() => (Always, plain, "File", name),
             (_, "content", _, name) if *method == Method::DELETE => (Always, "unpin", "File", name),
@@ -139,7 +139,6 @@ impl AuditedRequest {
             (_, "users", name, _) => (Failed, plain, "User", name),
             (_, "tokens", name, _) => (Failed, plain, "Token", name),
             (_, "nodes", name, _) => (Always, node_verb.unwrap_or(plain), "Node", name),
-            (_, "kubernetes", "nodes", name) if fourth == "empty" => (Always, "evict-pods", "Node", name),
             (_, "kubernetes", "nodes", name) if fourth == "open" => (Always, "uncordon", "Node", name),
             (_, "kubernetes", "release", _) => (Always, "upgrade", "Kubernetes", ""),
             (_, "kubernetes", "certs", _) => (Always, "rotate", "Certificates", "kubernetes"),
@@ -269,10 +268,6 @@ mod tests {
     fn changes_of_the_cluster_and_unknown_routes_are_recorded_and_polls_are_not() {
         let cases = [
             ("POST /v1/nodes/node-2/drain", "Always drain Node node-2"),
-            (
-                "POST /v1/nodes/node-2/may-drain",
-                "Refused request /v1/nodes/node-2/may-drain",
-            ),
             ("DELETE /v1/join-permits/ab12", "Always delete JoinToken ab12"),
             (
                 "GET /v1/kubernetes/kubeconfig?user=ann",

@@ -67,7 +67,6 @@ pub async fn request_role(
         "promote" => RoleRequest::Promote,
         "demote" => RoleRequest::Demote,
         "drain" => RoleRequest::Drain,
-        "may-drain" => RoleRequest::MayDrain,
         "quarantine" => RoleRequest::Quarantine,
         "restore" => RoleRequest::Restore,
         "remove" => RoleRequest::Remove,

@@ -6,8 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use revoada_core::{Digest, FeatureLevel};
-use revoada_mesh::consensus::Consensus;
+use revoada_core::Digest;
 use revoada_mesh::keyspace::{EntropySource, RaftKeyspace, WallClock};
 use revoada_node::api_token::ApiTokenInForce;
 use revoada_store::access::{AccessControl, AccessFileWrite, AccessSurroundings};
@@ -19,7 +18,6 @@ use crate::options::NodeOptions;
 pub(crate) const ACCESS_FILE: &str = "access.cbor";
 
 struct NodeAccess {
-    consensus: Consensus,
     operator_token: ApiTokenInForce,
     clock_ms: WallClock,
     entropy: EntropySource,
@@ -29,14 +27,12 @@ struct NodeAccess {
 /// Opens the access control of the cluster's own keyspace.
 pub(crate) fn open(
     options: &NodeOptions,
-    consensus: &Consensus,
     keyspace: Arc<RaftKeyspace>,
     operator_token: ApiTokenInForce,
 ) -> AccessControl {
     let file = options.config.folder.join(ACCESS_FILE);
     let remembered = std::fs::read(&file).ok();
     let node = NodeAccess {
-        consensus: consensus.clone(),
         operator_token,
         clock_ms: options.clock_ms.clone(),
         entropy: options.entropy.clone(),
@@ -57,10 +53,6 @@ impl AccessSurroundings for NodeAccess {
 
     fn operator_token(&self, renewed: Option<&[u8]>) -> Result<Digest, String> {
         (self.operator_token)(renewed)
-    }
-
-    fn feature_level(&self) -> FeatureLevel {
-        self.consensus.read(|state| state.feature_level())
     }
 
     async fn remember(&self, write: AccessFileWrite) -> io::Result<()> {

@@ -23,9 +23,9 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use revoada_attest::NodeId;
 use revoada_content::{ContentPeers as _, ContentService, ContentSettings, answer_record_read};
+use revoada_core::Digest;
 use revoada_core::error::ErrorKind;
 use revoada_core::text::{byte_size, counted};
-use revoada_core::{Digest, FeatureLevel};
 use revoada_mesh::keyspace::RaftKeyspace;
 use revoada_mesh::transport::{ConnectionHandler, NodeConnection, NodeProtocol};
 use revoada_node::SubsystemContext;
@@ -66,7 +66,7 @@ impl NodeContent {
         if host.options.as_member.is_some() {
             return Ok(None);
         }
-        let (config, consensus) = (&host.options.config, node.member.consensus().clone());
+        let config = &host.options.config;
         let folder = config.folder.join(CONTENT_FOLDER);
         let site = config.site(node.cluster_file.initial_members().get(&node.member.transport().id()));
         let peers = Arc::new(MemberPeers::new(
@@ -81,7 +81,6 @@ impl NodeContent {
             keyspace: node.keyspace.clone(),
             peers: peers.clone(),
             needs: Arc::new(DeclaredImages::new(node, host.resources.clone())),
-            feature_level: Arc::new(move || consensus.read(|state| state.feature_level())),
             clock_ms: node.clock_ms.clone(),
         };
         let service = Box::pin(ContentService::start(settings))
@@ -127,7 +126,6 @@ impl NodeContent {
     #[cfg(feature = "jobs")]
     pub fn serve_work(&self, rpc: &revoada_rpc::NodeRpc, jobs: &revoada_jobs::JobsService) {
         let registry = untrusted::WorkRegistry {
-            content: self.service.clone(),
             registry: self.registry.clone(),
             jobs: jobs.clone(),
             upstreams: self.service.strategy().upstream_registries(),
@@ -135,12 +133,9 @@ impl NodeContent {
         registry.register(rpc);
     }
 
-    /// Serves the registry. A cluster whose upgrade is not finished opens no new port.
+    /// Serves the registry.
     async fn listen(&self, stop: CancellationToken) {
         let Some(address) = self.address else { return };
-        while self.service.require_level().await.is_err() {
-            tokio::time::sleep(listener::LEVEL_POLL_INTERVAL).await;
-        }
         let registry = self.registry.clone();
         let answer: listener::RegistryHandler = Arc::new(move |client, request| {
             let registry = registry.clone();
@@ -197,9 +192,7 @@ impl Subsystem for NodeContent {
             return None;
         }
         let (keyspace, read) = (self.keyspace.clone(), body.clone());
-        Some(Box::pin(async move {
-            answer_record_read(&*keyspace, keyspace.feature_level(), &read).await
-        }))
+        Some(Box::pin(async move { answer_record_read(&*keyspace, &read).await }))
     }
 
     /// The warning has only numbers, because every user may read it. It is no failed check, with which one lost file would
@@ -225,7 +218,7 @@ impl Subsystem for NodeContent {
 
     /// Blocks the removal of a running node until the repair has copied the blobs that only it has.
     async fn blockers(&self, node: NodeId, departure: Departure) -> Result<Vec<DepartureBlocker>, LeaderRefusal> {
-        if departure != Departure::Remove || self.keyspace.feature_level() < FeatureLevel::CONTENT {
+        if departure != Departure::Remove {
             return Ok(Vec::new());
         }
         let last = self.service.last_copies(&[&node.to_string()]).await;

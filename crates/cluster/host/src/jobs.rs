@@ -6,18 +6,17 @@ mod roster;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use async_trait::async_trait;
 use axum::Router;
 use axum::extract::Request;
 use parking_lot::Mutex;
 use revoada_attest::NodeId;
+use revoada_core::Digest;
 use revoada_core::declaration::{FaceSpec, UpstreamRegistry};
 use revoada_core::error::ErrorKind;
 use revoada_core::placement::NodeSite;
 use revoada_core::text::counted;
-use revoada_core::{Digest, FeatureLevel};
 use revoada_ingress::{IngressParts, IngressService};
 use revoada_jobs::{
     AgentRole, AgentSettings, AllocationHook, HostVolume, JobsService, JobsSettings, LeaderSettings, LoopbackRegistry,
@@ -46,8 +45,6 @@ pub(crate) type MirroredRegistries = Arc<dyn Fn() -> Vec<UpstreamRegistry> + Sen
 
 /// The region of a cluster that declares none.
 const USUAL_REGION: &str = "global";
-/// The interval at which a node beside Kubernetes looks whether its cluster is upgraded.
-const UPGRADE_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The jobs of a node whose cluster declares the Nomad API. With the Kubernetes API, they have only volumes and routes.
 pub(crate) struct NodeJobs {
@@ -56,8 +53,6 @@ pub(crate) struct NodeJobs {
     listeners: Mutex<Option<NomadListeners>>,
     /// The consensus of a trusted node.
     consensus: Option<Consensus>,
-    /// Returns true once the other nodes understand its heartbeats.
-    may_begin: Box<dyn Fn() -> bool + Send + Sync>,
 }
 
 /// A node, as its agent needs it.
@@ -130,7 +125,6 @@ impl NodeJobs {
         let mut jobs = Self::start_agent(place, Some(leader)).await?;
         *jobs.listeners.get_mut() = listeners;
         if role == AgentRole::Volumes {
-            jobs.may_begin = is_upgraded(node);
             #[cfg(feature = "kubernetes")]
             {
                 host.volumes = Some(Arc::new(crate::pod_volumes::PodVolumes(jobs.service.clone())));
@@ -167,7 +161,6 @@ impl NodeJobs {
             service: Box::pin(JobsService::start(settings)).await.map_err(failed)?,
             listeners: Mutex::default(),
             consensus,
-            may_begin: Box::new(|| true),
         })
     }
 
@@ -230,9 +223,6 @@ impl Subsystem for NodeJobs {
                 listeners.serve(&self.service, shutdown).await;
             }
         };
-        while !(self.may_begin)() {
-            tokio::time::sleep(UPGRADE_POLL_INTERVAL).await;
-        }
         futures::join!(self.service.run(), listen);
     }
 
@@ -259,10 +249,7 @@ impl Subsystem for NodeJobs {
     /// Refuses the removal of a node that has the last copy in sync of a mirrored volume.
     async fn blockers(&self, node: NodeId, departure: Departure) -> Result<Vec<DepartureBlocker>, LeaderRefusal> {
         let consensus = self.consensus.as_ref();
-        let Some(consensus) = consensus.filter(|consensus| {
-            departure.role_request() == RoleRequest::Remove
-                && consensus.read(|state| state.feature_level()) >= FeatureLevel::up_to(7)
-        }) else {
+        let Some(consensus) = consensus.filter(|_| departure.role_request() == RoleRequest::Remove) else {
             return Ok(Vec::new());
         };
         let leaving: Vec<NodeId> = consensus.read(|state| {
@@ -287,22 +274,6 @@ impl Subsystem for NodeJobs {
     async fn stop(&self, reason: SubsystemStop) {
         self.service.stop(reason == SubsystemStop::Removed).await;
     }
-}
-
-/// Returns a test for feature level 7. A worker that receives no log goes by the versions of the nodes that it sees.
-fn is_upgraded(node: &SubsystemContext<'_>) -> Box<dyn Fn() -> bool + Send + Sync> {
-    let (consensus, view, level) = (
-        node.member.consensus().clone(),
-        node.view.clone(),
-        FeatureLevel::up_to(7),
-    );
-    Box::new(move || {
-        let are_all_new = || {
-            let seen = view.borrow();
-            seen.len() > 1 && seen.values().all(|one| one.facts.feature_level >= level.number())
-        };
-        consensus.read(|state| state.feature_level()) >= level || are_all_new()
-    })
 }
 
 fn agent_settings(place: &AgentPlace<'_>, node: NodeId, folder: &Path) -> io::Result<AgentSettings> {

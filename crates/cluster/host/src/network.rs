@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use revoada_attest::NodeId;
-use revoada_core::FeatureLevel;
 use revoada_core::declaration::FaceSpec;
 use revoada_ingress::FirewallWatch;
 use revoada_mesh::addresses::OwnAddress;
@@ -17,9 +16,6 @@ use revoada_switch_peers::{
 use crate::boot::BootError;
 use crate::config::{JobsConfig, NodeConfig};
 use crate::host_context::HostContext;
-
-/// The level from which every node has a switch.
-const NETWORK_LEVEL: FeatureLevel = FeatureLevel::up_to(7);
 
 /// Connects `network check` to the probes of ports, since neither crate depends on the other.
 pub(crate) struct FirewallChecks(pub FirewallWatch);
@@ -44,17 +40,16 @@ pub(crate) async fn start(
     let (FaceSpec::Nomad { .. }, None) = (face, &host.options.store) else {
         return Ok(None);
     };
-    let (consensus, address) = (node.member.consensus().clone(), node.member.address().clone());
+    let address = node.member.address().clone();
     let settings = settings(&host.options.config, &node.rpc, host.roster.clone(), address).await?;
     host.switch = Some(settings.switch.clone());
     Ok(Some(NodeNetwork::new(NetworkSettings {
         is_trusted: true,
-        is_supported: Box::new(move || consensus.read(|state| state.feature_level()) >= NETWORK_LEVEL),
         ..settings
     })))
 }
 
-/// Returns the settings of an untrusted node. It does not know the feature level, and has no addresses before it rises.
+/// Returns the settings of an untrusted node.
 pub(crate) async fn settings(
     config: &NodeConfig,
     rpc: &NodeRpc,
@@ -83,6 +78,5 @@ pub(crate) async fn settings(
         roster,
         is_trusted: false,
         address: Box::new(move || address.get()),
-        is_supported: Box::new(|| true),
     })
 }

@@ -1,16 +1,13 @@
 //! The authors and last versions of a node's resources.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use async_trait::async_trait;
-use revoada_core::FeatureLevel;
 use revoada_core::cluster_file::ClusterFile;
 use revoada_core::declaration::BackendKind;
 use revoada_core::keyspace::Txn;
 use revoada_core::versions::{Authorship, ReportedChange, VersionTrails};
 use revoada_mesh::keyspace::{RaftKeyspace, WallClock};
-use revoada_store::access::AccessControl;
 use revoada_store::versions::{ClusterVersions, ResourceHome, ResourceVersions, VersionLog};
 use revoada_store::{Consistency, Keyspace as _, KeyspaceError, StoreBackend, TxnOutcome};
 
@@ -18,17 +15,13 @@ use crate::options::NodeOptions;
 
 struct NodeVersionLog {
     keyspace: Arc<RaftKeyspace>,
-    access: AccessControl,
     clock_ms: WallClock,
-    /// The cluster was seen at [`FeatureLevel::USERS`].
-    records: AtomicBool,
 }
 
 /// Returns `store`, the declared backend, with its versions.
 pub(crate) fn of(
     options: &NodeOptions,
     cluster_file: &ClusterFile,
-    access: &AccessControl,
     keyspace: Arc<RaftKeyspace>,
     store: Arc<dyn StoreBackend>,
 ) -> Arc<dyn ResourceVersions> {
@@ -40,24 +33,13 @@ pub(crate) fn of(
     };
     let log = Arc::new(NodeVersionLog {
         keyspace,
-        access: access.clone(),
         clock_ms: options.clock_ms.clone(),
-        records: AtomicBool::new(false),
     });
     Arc::new(ClusterVersions { store, home, log })
 }
 
 #[async_trait]
 impl VersionLog for NodeVersionLog {
-    fn records(&self) -> bool {
-        self.records.load(Ordering::Relaxed) || {
-            // A worker that receives no log does not see the level rise, but it fetches the users, which prove it.
-            let records = self.keyspace.feature_level() >= FeatureLevel::USERS || self.access.at_hand().has_users();
-            self.records.fetch_or(records, Ordering::Relaxed);
-            records
-        }
-    }
-
     fn now_ms(&self) -> u64 {
         (self.clock_ms)()
     }

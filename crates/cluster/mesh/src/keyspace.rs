@@ -12,7 +12,6 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use revoada_attest::planted::{Bug, is_planted};
-use revoada_core::FeatureLevel;
 use revoada_core::error::ErrorKind;
 use revoada_core::keyspace::{
     KeyspaceOperation, KeyspaceOutcome, KeyspaceRestore, KeyspaceView, LeaseId, OperationAnswer, RestoredLease,
@@ -115,12 +114,7 @@ impl<R: Runtime> RaftKeyspace<R> {
         }
     }
 
-    /// Returns the feature level in the state at hand.
-    pub fn feature_level(&self) -> FeatureLevel {
-        self.consensus.read(|state| state.feature_level())
-    }
-
-    /// As [`Keyspace::txn`], and records the author of the resource that it writes. Needs [`FeatureLevel::USERS`].
+    /// As [`Keyspace::txn`], and records the author of the resource that it writes.
     pub async fn authored_txn(&self, txn: Txn, by: Authorship) -> Result<TxnOutcome, KeyspaceError> {
         if let CommandResult::Keyspace(outcome) = self.run(ClusterCommand::Authored { txn, by }).await?
             && let OperationAnswer::Txn(answer) = outcome.answer
@@ -134,7 +128,7 @@ impl<R: Runtime> RaftKeyspace<R> {
         Err(OutcomeUnknown::new("a transaction got the response to another operation").into())
     }
 
-    /// Records a change of a resource in another backend. Needs [`FeatureLevel::USERS`].
+    /// Records a change of a resource in another backend.
     pub async fn report(&self, change: ReportedChange) -> Result<(), KeyspaceError> {
         self.run(ClusterCommand::Reported(Box::new(change))).await.map(drop)
     }
@@ -358,15 +352,9 @@ impl<R: Runtime> Keyspace for RaftKeyspace<R> {
     }
 
     fn snapshot_extras(&self) -> SnapshotExtras {
-        let (roles, chain, view, level) = self.consensus.read(|state| {
-            let view = state.keyspace().clone();
-            (
-                state.roles().clone(),
-                state.chain().clone(),
-                view,
-                state.feature_level(),
-            )
-        });
+        let (roles, chain, view) = self
+            .consensus
+            .read(|state| (state.roles().clone(), state.chain().clone(), state.keyspace().clone()));
         let roles = cbor4ii::serde::to_vec(Vec::new(), &*roles)
             .expect("a vector takes every write, and nothing in roles has keys that CBOR lacks");
         let section = |name: &str, content| SnapshotSection {
@@ -374,11 +362,6 @@ impl<R: Runtime> Keyspace for RaftKeyspace<R> {
             content,
         };
         let mut extras = SnapshotExtras::of(&view);
-        // A cluster that can still go back to the first feature level must be able to restore the file there. So the
-        // file holds a random secret that no login was ever signed with, instead of the one in use.
-        if level == FeatureLevel::FIRST {
-            extras.login_secret = self.draw().ok();
-        }
         extras.declaration = self.consensus.declaration();
         extras.sections.insert(0, section(section::ROLES, roles.into()));
         extras

@@ -29,7 +29,7 @@ use revoada_core::limits;
 use revoada_core::policy::{survives, voters_declared};
 use revoada_core::roles::{MemberLiveness, NodeState, RoleNote};
 use revoada_core::timestamp::milliseconds;
-use revoada_core::{Digest, FeatureLevel, Role, machine::ReplicatedState};
+use revoada_core::{Digest, Role, machine::ReplicatedState};
 use revoada_mesh::consensus::ExtraRequestHandler;
 use revoada_mesh::consensus::peers::PeerLinks;
 use revoada_mesh::membership::NodeFacts;
@@ -97,7 +97,7 @@ struct ForwardedRoleRequest {
     node: NodeId,
     #[serde(rename = "wish")]
     role_request: RoleRequest,
-    /// The user who requested it. An older leader ignores this field.
+    /// The user who requested it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     user: Option<String>,
 }
@@ -385,8 +385,8 @@ impl<R: Runtime> NodeAdmin<R> {
         let summary = ClusterSummary {
             id: declaration.id(),
             name: declaration.name().to_owned(),
-            api: Some(declaration.face().kind().name().to_owned()),
-            backend: Some(declaration.backend().kind().name().to_owned()),
+            api: declaration.face().kind().name().to_owned(),
+            backend: declaration.backend().kind().name().to_owned(),
             digest: driver.cluster_file.digest(),
             state,
             revision,
@@ -408,7 +408,7 @@ impl<R: Runtime> NodeAdmin<R> {
                     .filter(|_| !lacks_quorum)
                     .unwrap_or(0) as u64,
             },
-            feature_level: Some(driver.consensus.read(|state| state.feature_level().number())),
+            feature_level: driver.consensus.feature_level().number(),
             upgrade: upgrade::status(driver),
         };
         StatusReadings {
@@ -427,12 +427,8 @@ impl<R: Runtime> ClusterAdmin for NodeAdmin<R> {
             None => None,
         };
         if !self.driver.consensus.view().leads
-            && let Some(mut status) = self.status_of_another().await
+            && let Some(status) = self.status_of_another().await
         {
-            if status.cluster.feature_level.is_none() {
-                status.cluster.feature_level = Some(FeatureLevel::FIRST.number());
-                status.cluster.upgrade = upgrade::status(&self.driver);
-            }
             return Ok(ClusterStatus { backend, ..status });
         }
         Ok(ClusterStatus {

@@ -62,7 +62,7 @@ pub(crate) async fn decide<R: Runtime>(
 }
 
 /// Collects the blockers of all subsystems.
-pub(crate) async fn blockers<R: Runtime>(
+async fn blockers<R: Runtime>(
     subsystems: &AttachedSubsystems,
     node: NodeId,
     departure: Departure,

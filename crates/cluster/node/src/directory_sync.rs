@@ -64,7 +64,6 @@ pub(crate) async fn keep<R: Runtime>(
                 continue;
             }
         };
-        // Older versions answer with something else.
         let Some(changes) = changes.ok().filter(|changes| changes.epoch == peer.epoch) else {
             failed.insert(peer.id);
             continue;

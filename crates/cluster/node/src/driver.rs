@@ -622,7 +622,7 @@ impl<R: Runtime> RoleDriver<R> {
     }
 
     /// Executes an operator's request, or returns the reason for refusing it. Returns the index of the first block that
-    /// it committed, if any. The blocks name `user`; below feature level 4 only those that are committed at once.
+    /// it committed, if any. The blocks name `user`.
     /// A removal that `counts_on` other members is refused if one of them has begun to leave.
     pub async fn grant(
         &self,
@@ -661,17 +661,13 @@ impl<R: Runtime> RoleDriver<R> {
             (self.clock_ms)(),
         )
         .map_err(GrantError::Refused)?;
-        if self.consensus.read(|state| state.feature_level()) >= FeatureLevel::USERS {
-            if is_other_user {
-                self.note(requester).await.map_err(GrantError::Step)?;
-            }
-            if request.kind == OperatorRequestKind::Drain {
-                let recorded = observed
-                    .roles
-                    .get(&node)
-                    .and_then(|record| recorded_drain(record, &steps));
-                steps.extend(recorded.map(PlanStep::Commit));
-            }
+        if is_other_user {
+            self.note(requester).await.map_err(GrantError::Step)?;
+        }
+        if request.kind == OperatorRequestKind::Drain {
+            let record = observed.roles.get(&node);
+            let recorded = record.and_then(|record| recorded_drain(record, &steps));
+            steps.extend(recorded.map(PlanStep::Commit));
         }
         let mut head = observed.chain_head;
         let mut block = None;

@@ -1,5 +1,5 @@
 //! Access control for connections from other nodes. Committed members of the cluster may connect, except for voters
-//! whose log went back. Untrusted nodes may connect for work alone.
+//! whose log went back, and for programs that are too old. Untrusted nodes may connect for work alone.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,6 +10,7 @@ use revoada_attest::planted::{Bug, is_planted};
 use revoada_attest::{Digest, NodeId};
 use revoada_core::cluster_file::ClusterFile;
 use revoada_core::declaration::RaftPosition;
+use revoada_core::feature_level::{OLDEST_SERVED_VERSION, is_too_old};
 use revoada_core::machine::ReplicatedState;
 use revoada_core::untrusted::TrustState;
 use revoada_mesh::addresses::{AddressBook, OwnAddress};
@@ -64,6 +65,23 @@ pub(crate) fn hello_for_work(cluster: Digest, name: &str, address: &OwnAddress) 
         announced: Some(announced),
         your_address: None,
     }
+}
+
+/// Refuses a node whose version does not run in a cluster with this one, that of the node named `me`.
+pub(crate) fn check_version(me: &str, hello: &Hello) -> Result<(), NodeRefusal> {
+    if !is_too_old(&hello.version) {
+        return Ok(());
+    }
+    let (them, version) = (hello.name.escape_debug(), hello.version.escape_debug());
+    Err(NodeRefusal {
+        // Old versions can read no new kind. They only report this one, and keep trying.
+        kind: NodeRefusalKind::OtherCluster,
+        reason: format!(
+            "{them} runs revoada {version}, and {me} runs {VERSION}, which works only with {OLDEST_SERVED_VERSION} or \
+             newer: stop all older nodes and start them with {VERSION}, or upgrade node by node to \
+             {OLDEST_SERVED_VERSION} first"
+        ),
+    })
 }
 
 impl<R: Runtime> ConnectionGate for NodeGate<R> {
@@ -131,8 +149,9 @@ impl<R: Runtime> ConnectionGate for NodeGate<R> {
         match self.trust_state(peer)? {
             TrustState::Trusted => None,
             TrustState::Untrusted => {
+                // Also one that is too old, so that the status shows its version.
                 self.untrusted.met(*peer, hello);
-                Some(Ok(()))
+                Some(check_version(&self.name, hello))
             }
             TrustState::Removed(_) => Some(Err(NodeRefusal {
                 kind: NodeRefusalKind::Evicted,
@@ -280,6 +299,7 @@ impl<R: Runtime> NodeGate<R> {
             );
         }
         self.belongs(peer, them, standing)?;
+        check_version(me, hello)?;
         let votes = standing
             .filter(|standing| standing.votes)
             .and_then(|standing| standing.seat);
@@ -547,6 +567,25 @@ mod tests {
             .decide(&id(2), (&behind, &gate.positions.all()), VOTER)
             .unwrap_err();
         for part in ["node-2", "node-1", "term 1 and index 2", "term 5 and index 100"] {
+            assert!(refusal.reason.contains(part), "{part} is missing: {refusal}");
+        }
+    }
+
+    #[test]
+    fn a_member_with_a_program_before_the_oldest_served_is_refused_with_the_remedy() {
+        let dir = tempfile::tempdir().unwrap();
+        let gate = gate(dir.path());
+        let decided = |version: &str| {
+            let hello = Hello {
+                version: version.to_owned(),
+                ..hello_at(&gate, 5, 100)
+            };
+            gate.decide(&id(2), (&hello, &gate.positions.all()), VOTER)
+        };
+        assert_eq!(decided(OLDEST_SERVED_VERSION), Ok(()));
+        let refusal = decided("0.7.0").unwrap_err();
+        assert_eq!(refusal.kind, NodeRefusalKind::OtherCluster);
+        for part in ["node-2 runs revoada 0.7.0", "stop all older nodes", "to 0.8.0 first"] {
             assert!(refusal.reason.contains(part), "{part} is missing: {refusal}");
         }
     }

@@ -57,10 +57,7 @@ async fn join<R: Runtime>(
         ))
     })?;
     let cluster = driver.cluster_file.declaration().name();
-    let (digest, level) = (
-        driver.cluster_file.digest(),
-        driver.consensus.read(|state| state.feature_level()),
-    );
+    let (digest, level) = (driver.cluster_file.digest(), driver.consensus.feature_level());
     if request.protocol != PROTOCOL || request.feature_level < level.number() {
         return Err(denied(format!(
             "the cluster {cluster} runs version {VERSION}, and this machine an older one: install that version"

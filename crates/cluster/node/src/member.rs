@@ -241,6 +241,8 @@ pub struct MemberDependencies<R: Runtime = Tokio> {
     pub room: Option<RoomCheck>,
     /// Checks a declaration before this node restarts with it.
     pub check_declaration: DeclarationCheck,
+    /// As the leader of an old cluster, it raises the feature level. Otherwise such a cluster commits nothing under it.
+    pub raises_level: bool,
 }
 
 /// Resources that a node uses or has left on its machine.
@@ -410,6 +412,10 @@ impl<R: Runtime> ClusterMember<R> {
                 admin.clone(),
             )),
         ];
+        if dependencies.raises_level {
+            let consensus = self.consensus.clone();
+            tasks.push(Box::pin(async move { consensus.raise_to_oldest_served().await }));
+        }
         if let Some(reason) = dependencies.recovery {
             tasks.push(Box::pin(recovery::record(driver.clone(), reason, subsystems.clone())));
         }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use revoada_attest::{Role, Transition, TransitionKind};
 use revoada_core::declaration::DeclarationChange;
-use revoada_core::machine::ClusterCommand;
-use revoada_core::{FeatureLevel, limits};
+use revoada_core::limits;
+use revoada_core::machine::{ClusterCommand, ReplicatedState};
 use revoada_mesh::runtime::Runtime;
 
 use crate::driver::RoleDriver;
@@ -13,12 +13,7 @@ use crate::subsystem::AttachedSubsystems;
 
 /// Declares the present declaration once more. Other nodes may have a later one, of a part of the log that is lost.
 async fn declare_again<R: Runtime>(driver: &RoleDriver<R>) -> bool {
-    let (level, digest) = driver
-        .consensus
-        .read(|state| (state.feature_level(), state.declaration_digest()));
-    if level < FeatureLevel::DECLARES {
-        return true;
-    }
+    let digest = driver.consensus.read(ReplicatedState::declaration_digest);
     let change = DeclarationChange {
         replaces: digest,
         digest,

@@ -4,7 +4,6 @@ use std::future::ready;
 use std::time::Duration;
 
 use revoada_attest::NodeId;
-use revoada_core::FeatureLevel;
 use revoada_core::error::ErrorKind;
 use revoada_core::limits;
 use revoada_core::policy::{OperatorRequest, OperatorRequestKind, OperatorRequestRefused};
@@ -24,7 +23,7 @@ pub(crate) enum RoleRequestAnswer {
     Granted(Option<u64>),
     /// Nothing to do, because the node is in the requested state already. The text explains that.
     Already(String),
-    /// A drain or a removal has to wait. Only nodes of feature level 7 receive this.
+    /// A drain or a removal has to wait.
     Blocked(Vec<DepartureBlocker>),
     Refused {
         kind: RefusalKind,
@@ -72,9 +71,6 @@ pub(crate) async fn grant<R: Runtime>(
     role_request: RoleRequest,
     user: Option<String>,
 ) -> RoleRequestAnswer {
-    if role_request == RoleRequest::MayDrain {
-        return judge(driver, node, role_request).await;
-    }
     answer(driver, node, role_request, |asked| {
         driver.grant(asked, user.clone(), None)
     })
@@ -120,7 +116,7 @@ async fn answer<R: Runtime, F: Future<Output = Result<Option<u64>, GrantError>>>
     let kind = match role_request {
         RoleRequest::Promote => OperatorRequestKind::Promote,
         RoleRequest::Demote => OperatorRequestKind::Demote,
-        RoleRequest::Drain | RoleRequest::MayDrain => OperatorRequestKind::Drain,
+        RoleRequest::Drain => OperatorRequestKind::Drain,
         RoleRequest::Quarantine => OperatorRequestKind::Quarantine,
         RoleRequest::Restore => OperatorRequestKind::Restore,
         RoleRequest::Remove => OperatorRequestKind::Remove,
@@ -132,11 +128,6 @@ async fn answer<R: Runtime, F: Future<Output = Result<Option<u64>, GrantError>>>
         };
     }
     let refused = |kind, why| RoleRequestAnswer::Refused { kind, why };
-    let level = driver.consensus.read(|state| state.feature_level());
-    if role_request == RoleRequest::Remove && level < FeatureLevel::JOINS {
-        let why = "older nodes do not support removing a node: run `revoada upgrade finish` first";
-        return refused(RefusalKind::Refused, why.to_owned());
-    }
     if role_request == RoleRequest::Remove
         && let Some(why) = lacks_quorum(driver).await
     {

@@ -1,9 +1,9 @@
 //! Upgrades: which feature level each member has announced, and when the cluster may raise its own.
 //!
 //! Gossip reports the running versions, and is lost with the processes that received it. So each announcement is committed as
-//! well, under a key of its own, and a member that is down counts by the program it ran last. Programs without levels
-//! apply such a key like any other. Rejected: asking all members when an operator finishes the upgrade. One that is down
-//! does not answer, and would start again with a log that it cannot read.
+//! well, under a key of its own, and a member that is down counts by the program it ran last. Rejected: asking all
+//! members when an operator finishes the upgrade. One that is down does not answer, and would start again with a log that
+//! it cannot read.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -76,19 +76,19 @@ fn key_of(node: &NodeId) -> Bytes {
     [space::ANNOUNCED_LEVELS, node.as_bytes()].concat().into()
 }
 
-fn is_finished<R: Runtime>(driver: &RoleDriver<R>, state: &ReplicatedState) -> bool {
-    state.feature_level() >= driver.supports
+fn is_finished<R: Runtime>(driver: &RoleDriver<R>) -> bool {
+    driver.consensus.feature_level() >= driver.supports
 }
 
 /// Commits what this node announces, and what it sees that others run, until the cluster has the newest level.
 pub(crate) async fn announce<R: Runtime>(driver: RoleDriver<R>, mine: watch::Receiver<NodeFacts>) {
-    if driver.consensus.read(|state| is_finished(&driver, state)) {
+    if is_finished(&driver) {
         return;
     }
     let mut ticks = PeriodicTimer::<R>::every(driver.cluster_file.declaration().strategy().reconciliation);
     loop {
         ticks.tick().await;
-        if driver.consensus.read(|state| is_finished(&driver, state)) {
+        if is_finished(&driver) {
             return;
         }
         let mine = VersionAnnouncement::of(&mine.borrow());
@@ -145,11 +145,11 @@ pub(crate) fn last_version(state: &ReplicatedState, node: &NodeId) -> Option<Str
 
 /// The upgrade that is under way, as this node sees it; none where the cluster has the newest level.
 pub(crate) fn status<R: Runtime>(driver: &RoleDriver<R>) -> Option<UpgradeStatus> {
+    if is_finished(driver) {
+        return None;
+    }
     let view = driver.view.borrow().clone();
     driver.consensus.read(|state| {
-        if is_finished(driver, state) {
-            return None;
-        }
         let roles = state.roles();
         let initial_members = driver.cluster_file.initial_members().iter();
         let unadmitted = initial_members.filter(|(id, _)| roles.get(id).is_none());

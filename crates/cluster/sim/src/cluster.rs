@@ -168,7 +168,7 @@ impl SimCluster {
                     is_lost: false,
                     declares: None,
                     is_copied: false,
-                    supports: cluster_file.feature_level(),
+                    supports: cluster_file.feature_level().max(FeatureLevel::OLDEST_SERVED),
                     disk: SimDisk::new(SeededRng::of(seed, &format!("disk {place}"))),
                     clock_ms: Arc::default(),
                     starts: 0,

@@ -293,8 +293,8 @@ pub enum Scenario {
     /// Jobs and an operator who changes them, instead of clients; and faults of processes, the network, disks, wall clocks
     /// and addresses, of which many outlast a lease. The clocks run up to 8 % too fast or too slow.
     Jobs,
-    /// Nodes that run a version without feature levels, operators who upgrade them and change the declaration; and faults
-    /// of processes and the network. Some nodes go back to the old version.
+    /// Nodes of the release before, in a cluster whose level they have to raise first; operators who upgrade them and change
+    /// the declaration; and faults of processes and the network. Some nodes go back to the old version.
     Upgrades,
 }
 

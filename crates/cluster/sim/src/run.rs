@@ -203,6 +203,7 @@ pub(crate) fn cluster_file(options: &SimulationOptions, pace: ClusterPace) -> Si
     let cluster_file =
         ClusterFile::validate(declaration, initial_members, None).expect("the initial members have names of their own");
     let level = match options.scenario {
+        // The first leader raises it to the oldest served level, from which the operators upgrade.
         Scenario::Upgrades => FeatureLevel::FIRST,
         _ => FeatureLevel::NEWEST,
     };

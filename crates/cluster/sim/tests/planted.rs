@@ -23,7 +23,7 @@ fn scenario(bug: Bug) -> Scenario {
         Bug::CountsOtherDisks => Scenario::Members,
         Bug::ReusesPermits => Scenario::Joins,
         Bug::DeclaresBlindly | Bug::IgnoresRefusals => Scenario::Declarations,
-        Bug::DeclaresEarly => Scenario::Upgrades,
+        Bug::WritesBelowOldestLevel => Scenario::Upgrades,
         Bug::FencesAtOnce | Bug::RenewsAlone => Scenario::Fences,
         Bug::FencesJobsEarly | Bug::DropsUnansweredReports | Bug::ForgetsDataOfLostWork => Scenario::Jobs,
         Bug::VotesForAnybody

@@ -78,19 +78,19 @@ pub struct Redundancy {
     pub survives: u64,
 }
 
-/// `status -o json`, the cluster.
+/// `status -o json`, the cluster. The defaults are for `upgrade --check`, which reads the status of every release.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterSummary {
     /// `FACE/STRATEGY/TOPOLOGY`.
     pub id: String,
     /// The declared name.
     pub name: String,
-    /// The kind of the declared API, such as `nomad`; none from version 0.7.0 and older.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub api: Option<String>,
-    /// The kind of the declared backend, such as `openraft`; none from those versions.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub backend: Option<String>,
+    /// The kind of the declared API, such as `nomad`.
+    #[serde(default)]
+    pub api: String,
+    /// The kind of the declared backend, such as `openraft`.
+    #[serde(default)]
+    pub backend: String,
     /// The digest of the cluster file, which identifies the cluster.
     pub digest: Digest,
     /// State of the quorum.
@@ -103,10 +103,9 @@ pub struct ClusterSummary {
     pub leader: Option<String>,
     /// Number of voters, and the failures that the cluster tolerates.
     pub redundancy: Redundancy,
-    /// The feature level, which stands for the formats that every member can read; none from a leader whose version has
-    /// no levels.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub feature_level: Option<u32>,
+    /// The feature level, which stands for the formats that every member can read.
+    #[serde(default)]
+    pub feature_level: u32,
     /// The unfinished upgrade; none if the cluster has the newest level.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub upgrade: Option<UpgradeStatus>,
@@ -287,18 +286,6 @@ pub struct ChainHead {
     pub head: Option<Digest>,
 }
 
-/// The name of [`RoleRequest`] in the first release.
-#[deprecated(since = "0.2.0", note = "use `RoleRequest`")]
-pub type Wish = RoleRequest;
-
-/// The name of [`GrantedRoleRequest`] in the first release.
-#[deprecated(since = "0.2.0", note = "use `GrantedRoleRequest`")]
-pub type WishGranted = GrantedRoleRequest;
-
-/// The name of [`TransitionHistory`] in the first release.
-#[deprecated(since = "0.2.0", note = "use `TransitionHistory`")]
-pub type History = TransitionHistory;
-
 /// An operator's request about the role of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -309,8 +296,6 @@ pub enum RoleRequest {
     Demote,
     /// Move work off the node, and keep it out of the voters if another node can take its vote.
     Drain,
-    /// Only ask if a drain would be granted now, for callers that prepare one.
-    MayDrain,
     /// Exclude the node from role changes, and remove it from the voters.
     Quarantine,
     /// Allow the policy to choose the node again.
@@ -326,7 +311,6 @@ impl RoleRequest {
             Self::Promote => "promote",
             Self::Demote => "demote",
             Self::Drain => "drain",
-            Self::MayDrain => "may-drain",
             Self::Quarantine => "quarantine",
             Self::Restore => "restore",
             Self::Remove => "remove",
@@ -338,7 +322,7 @@ impl RoleRequest {
         match self {
             Self::Promote => "promoted",
             Self::Demote => "demoted",
-            Self::Drain | Self::MayDrain => "drained",
+            Self::Drain => "drained",
             Self::Quarantine => "quarantined",
             Self::Restore => "restored",
             Self::Remove => "removed",

@@ -158,9 +158,6 @@ pub struct SnapshotExtras {
     pub contents: Vec<SnapshotContent>,
     /// Sections by name, see `revoada_core::snapshot::section`.
     pub sections: Vec<SnapshotSection>,
-    /// Replaces the secret that signs logins, in the record of etcd users. None leaves the secret out, and then
-    /// programs of [`FeatureLevel::FIRST`](revoada_core::FeatureLevel::FIRST) cannot read the record.
-    pub login_secret: Option<LoginSecret>,
 }
 
 /// Resources alone.
@@ -170,7 +167,6 @@ impl Default for SnapshotExtras {
             declaration: String::new(),
             contents: vec![SnapshotContent::Resources],
             sections: Vec::new(),
-            login_secret: None,
         }
     }
 }

@@ -101,7 +101,14 @@ fn status() -> ClusterStatus {
 #[test]
 fn the_status_of_a_cluster_is_pinned() {
     compare_pinned("status.txt", |file| {
-        pin(file, "status", &status());
+        // The case is of a version whose status lacks three fields.
+        let stored = file.stored("status", || serde_json::to_vec(&status()).unwrap());
+        assert_eq!(serde_json::from_slice::<ClusterStatus>(&stored).unwrap(), status());
+        let mut written = serde_json::to_value(status()).unwrap();
+        for field in ["api", "backend", "feature_level"] {
+            written["cluster"].as_object_mut().unwrap().remove(field).unwrap();
+        }
+        assert_eq!(written, serde_json::from_slice::<serde_json::Value>(&stored).unwrap());
         let states = vec![QuorumState::Forming, QuorumState::Formed, QuorumState::NoQuorum];
         pin(file, "states of a cluster", &states);
         let states = vec![
@@ -165,7 +172,6 @@ fn requests_to_change_a_cluster_are_pinned() {
             RoleRequest::Promote,
             RoleRequest::Demote,
             RoleRequest::Drain,
-            RoleRequest::MayDrain,
             RoleRequest::Quarantine,
             RoleRequest::Restore,
         ];

@@ -13,9 +13,6 @@ use crate::keyspace::{KeyspaceError, TxnOutcome};
 /// The replicated state and the log of a cluster, as far as they concern versions.
 #[async_trait]
 pub trait VersionLog: Send + Sync {
-    /// Returns true if every member can read the log entries that record a change.
-    fn records(&self) -> bool;
-
     /// Returns the time, in milliseconds since 1970.
     fn now_ms(&self) -> u64;
 
@@ -40,11 +37,11 @@ pub struct ResourceAuthor {
 }
 
 impl ResourceAuthor {
-    /// Returns the authorship of a change that happens now; none while the cluster records nothing.
-    pub(crate) fn now(&self) -> Option<Authorship> {
-        self.log.records().then(|| Authorship {
+    /// Returns the authorship of a change that happens now.
+    pub(crate) fn now(&self) -> Authorship {
+        Authorship {
             author: Arc::clone(&self.name),
             time_ms: self.log.now_ms(),
-        })
+        }
     }
 }

@@ -138,13 +138,7 @@ impl ResourceVersions for ClusterVersions {
     }
 
     async fn confirm(&self) -> Result<(), StoreError> {
-        self.log.confirm().await?;
-        match self.log.records() {
-            true => Ok(()),
-            false => Err(StoreError::invalid(
-                "this cluster records no versions of resources yet: upgrade every node, then run `revoada upgrade finish`",
-            )),
-        }
+        Ok(self.log.confirm().await?)
     }
 
     fn versions_of(&self, reference: &ResourceRef) -> Vec<RecordedVersion> {

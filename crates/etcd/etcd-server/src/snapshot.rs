@@ -84,10 +84,7 @@ impl EtcdFace {
                 true => vec![SnapshotContent::EtcdKeys, SnapshotContent::EtcdUsers],
                 false => vec![SnapshotContent::EtcdKeys],
             };
-            extras = SnapshotExtras {
-                login_secret: extras.login_secret,
-                ..SnapshotExtras::holding(&view, contents)
-            };
+            extras = SnapshotExtras::holding(&view, contents);
         }
         let expected = alarm::taken(&view);
         Ok(write_pieces(place, expected, move |sink| {

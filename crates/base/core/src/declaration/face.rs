@@ -233,12 +233,6 @@ impl FaceSpec {
         self.kubernetes_options().managed_programs
     }
 
-    /// Returns true if it has a field that needs [`crate::FeatureLevel::KUBERNETES_OPTIONS`].
-    pub fn has_kubernetes_options(&self) -> bool {
-        matches!(self, Self::Kubernetes { flags, options, .. }
-            if flags.contains_key("kubelet") || **options != KubernetesOptions::default())
-    }
-
     /// Returns the IP ranges of Pods and of Services: the declared ones, or the defaults.
     pub fn addresses(&self) -> [AddressRange; 2] {
         let (pods, services) = match self {

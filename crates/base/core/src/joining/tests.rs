@@ -33,7 +33,7 @@ fn cluster_file() -> ClusterFile {
     let declaration = ClusterDeclaration::validate(prescribed_for("solo", 1).unwrap()).unwrap();
     let initial_member = (key(1).id(), InitialMember::named("node-1"));
     let cluster_file = ClusterFile::validate(declaration, [initial_member], None).unwrap();
-    cluster_file.at_level(FeatureLevel::JOINS)
+    cluster_file.at_level(FeatureLevel::up_to(2))
 }
 
 /// A cluster whose only initial member has the key 1.

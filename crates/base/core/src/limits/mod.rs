@@ -2,11 +2,6 @@
 
 use std::time::Duration;
 
-mod former;
-
-#[allow(deprecated, reason = "released programs import them from here")]
-pub use former::*;
-
 /// The largest document of one resource, in bytes; larger ones are refused before they are parsed.
 /// The same as etcd's default request limit and Kubernetes' object limit.
 pub const DOCUMENT_BYTES_MAX: usize = 1_572_864;
@@ -103,8 +98,6 @@ pub const TXN_OPS_TOTAL_MAX: usize = 3 * TXN_OPS_MAX;
 pub const FIRST_LEVEL_VALUE_BYTES_MAX: usize = 8 << 20;
 /// As [`TXN_OPS_TOTAL_MAX`], in a cluster of the first feature level.
 pub const FIRST_LEVEL_TXN_OPS_MAX: usize = 1_024;
-/// As [`COMMAND_BYTES_MAX`], in a cluster of the first feature level, whose nodes may read frames of 32 MiB only.
-pub const FIRST_LEVEL_COMMAND_BYTES_MAX: usize = 16 << 20;
 /// Maximum nesting depth of transactions, the outermost included.
 pub const TXN_DEPTH_MAX: usize = 8;
 /// Maximum number of leases.

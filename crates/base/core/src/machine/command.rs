@@ -66,24 +66,23 @@ pub enum ClusterCommand {
     },
     /// A change of the members that are added by name.
     Roster(RosterChange),
-    /// The end of an upgrade: later entries may use the formats of this level. A version that only supports
-    /// [`FeatureLevel::FIRST`] stops at this entry.
+    /// The end of an upgrade: later entries may use the formats of this level. A version that does not support it stops
+    /// at this entry.
     RaiseLevel(FeatureLevel),
-    /// A change of the permits to join. Versions below feature level 2 stop at this entry.
+    /// A change of the permits to join.
     Permit(JoinPermitChange),
-    /// A node joins with a permit. Versions below feature level 2 stop at this entry.
+    /// A node joins with a permit.
     Join(NodeJoin),
-    /// A change of the declaration. Versions below feature level 3 stop at this entry.
+    /// A change of the declaration.
     Declare(DeclarationChange),
-    /// Replaces the record of the HTTPS API's CA. Versions below feature level 4 stop at this entry.
+    /// Replaces the record of the HTTPS API's CA.
     ReplaceHttpsAuthority {
         /// The `index` of the record that it replaces; 0 if there is none.
         replaces: u64,
         /// The new record.
         text: String,
     },
-    /// A transaction that writes or deletes one resource, with its author. Versions below feature level 4 stop at this
-    /// entry.
+    /// A transaction that writes or deletes one resource, with its author.
     Authored {
         /// The transaction; its result is that of the command.
         #[serde(rename = "t")]
@@ -92,9 +91,9 @@ pub enum ClusterCommand {
         #[serde(rename = "b")]
         by: Authorship,
     },
-    /// A change of a resource in another backend. Versions below feature level 4 stop at this entry.
+    /// A change of a resource in another backend.
     Reported(Box<ReportedChange>),
-    /// A change of the untrusted nodes or of their permits. Versions below feature level 5 stop at this entry.
+    /// A change of the untrusted nodes or of their permits.
     Untrusted(Box<UntrustedChange>),
 }
 

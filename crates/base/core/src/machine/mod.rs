@@ -322,6 +322,7 @@ impl ReplicatedState {
     }
 
     fn change(&mut self, operation: KeyspaceOperation) -> CommandReply {
+        // The replay of an old log has to refuse what its writer refused.
         let allowed = match self.feature_level {
             FeatureLevel::FIRST => operation.check_first_level(),
             _ => Ok(()),

@@ -665,7 +665,7 @@ fn the_entries_of_the_fourth_level_are_pinned() {
         }),
         ClusterCommand::Permit(crate::joining::JoinPermitChange::Create { permit }),
     ];
-    let mut state = ReplicatedState::new(&state().0.at_level(crate::FeatureLevel::USERS));
+    let mut state = ReplicatedState::new(&state().0.at_level(crate::FeatureLevel::up_to(4)));
     state.apply(authority, CommandPosition { index: 3, term: 1 }).unwrap();
     let mut checkpoint = Vec::new();
     state.write_checkpoint(&mut checkpoint).unwrap();

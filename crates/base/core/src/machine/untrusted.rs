@@ -22,7 +22,8 @@ impl ReplicatedState {
     }
 
     pub(super) fn change_untrusted(&mut self, change: &UntrustedChange, context: CommandPosition) -> CommandReply {
-        if self.feature_level < FeatureLevel::JOBS {
+        // Only the replay of an old log gets here, which has to refuse what its writer refused.
+        if self.feature_level < FeatureLevel::UNTRUSTED_NODES {
             let why = "untrusted nodes need a finished upgrade: run `revoada upgrade finish`";
             return Err(CommandRefused::because(ErrorKind::Conflict, why));
         }

@@ -226,8 +226,8 @@ pub fn admission(
     }
 }
 
-/// Returns the block that records a drain, unless the `steps` that grant it demote the node. The block changes nothing, and
-/// versions below feature level 4 refuse it. Rejected: a kind of its own, which released clients and verifiers could not read.
+/// Returns the block that records a drain, unless the `steps` that grant it demote the node. The block changes nothing.
+/// Rejected: a kind of its own, which released clients and verifiers could not read.
 pub fn recorded_drain(record: &NodeRecord, steps: &[PlanStep]) -> Option<Transition> {
     let changes_role = |step: &PlanStep| matches!(step, PlanStep::Commit(transition) if transition.node == record.id);
     (!steps.iter().any(changes_role)).then(|| Transition {

@@ -82,7 +82,7 @@ pub fn parse_documents_up_to(
         let refused = |refusal: ManifestRefusal| input.error(refusal.into(), found.range.start, found.number, None);
         match unwrapped(found.content, budget).map_err(refused)? {
             WrappedContent::Plain(content) => {
-                let document = alike(document, found.format, found.differences, &content);
+                let document = alike(document, found.differences, &content);
                 resources.push(fitted(content, found.format, document).map_err(refused)?);
             }
             WrappedContent::Unwrapped(content) => resources.push(written(content, found.format).map_err(refused)?),
@@ -127,7 +127,7 @@ pub(super) fn parse_one(document: Bytes, format: ResourceFormat) -> Result<Resou
     };
     let (content, differences) =
         read_one(&document, format, YamlRules::Kubectl).map_err(|fault| unnamed(&document, format, fault))?;
-    let document = alike(document, format, differences, &content);
+    let document = alike(document, differences, &content);
     fitted(content, format, document).map_err(|refusal| unplaced(UNNAMED, refusal))
 }
 
@@ -155,13 +155,9 @@ fn unnamed(document: &[u8], format: ResourceFormat, fault: ManifestFault) -> Man
 }
 
 /// Returns the document with one meaning in every version.
-fn alike(document: Bytes, format: ResourceFormat, differences: Option<YamlDifferences>, content: &Value) -> Bytes {
+fn alike(document: Bytes, differences: Option<YamlDifferences>, content: &Value) -> Bytes {
     let text = || std::str::from_utf8(&document).unwrap_or_default();
-    let alike = match differences {
-        Some(differences) => differences.resolve(text(), content),
-        None if format == ResourceFormat::Hcl => hcl::with_quoted_labels(text()).map(Bytes::from),
-        None => None,
-    };
+    let alike = differences.and_then(|differences| differences.resolve(text(), content));
     alike.unwrap_or(document)
 }
 

@@ -65,7 +65,7 @@ fn checkpoint(state: &ReplicatedState) -> Vec<u8> {
 }
 
 fn with_permit() -> ReplicatedState {
-    let mut state = ReplicatedState::new(&cluster_file(FeatureLevel::JOBS));
+    let mut state = ReplicatedState::new(&cluster_file(FeatureLevel::UNTRUSTED_NODES));
     change(&mut state, UntrustedChange::Permit(permit())).unwrap();
     state
 }
@@ -161,10 +161,14 @@ fn a_permit_is_validated_and_needs_the_feature_level() {
         alter(&mut permit);
         assert_refused(change(&mut state, UntrustedChange::Permit(permit)), part);
     };
-    refuses(FeatureLevel::USERS, "upgrade finish", |_| {});
-    refuses(FeatureLevel::JOBS, "admits 1 to", |permit| permit.uses_max = 0);
-    refuses(FeatureLevel::JOBS, "put {}", |permit| permit.names = "rack4".to_owned());
-    refuses(FeatureLevel::JOBS, "valid name", |permit| {
+    refuses(FeatureLevel::up_to(4), "upgrade finish", |_| {});
+    refuses(FeatureLevel::UNTRUSTED_NODES, "admits 1 to", |permit| {
+        permit.uses_max = 0
+    });
+    refuses(FeatureLevel::UNTRUSTED_NODES, "put {}", |permit| {
+        permit.names = "rack4".to_owned()
+    });
+    refuses(FeatureLevel::UNTRUSTED_NODES, "valid name", |permit| {
         permit.names = "{}-{}".to_owned()
     });
 }
@@ -233,7 +237,9 @@ fn the_commands_of_level_5_are_pinned() {
         });
         pin("revocation", &|_| UntrustedChange::Revoke { key, removal: None });
         let stored = file.written("state", &checkpoint(&state));
-        let read = ReplicatedState::read_checkpoint(&cluster_file(FeatureLevel::JOBS), &mut stored.as_slice()).unwrap();
+        let read =
+            ReplicatedState::read_checkpoint(&cluster_file(FeatureLevel::UNTRUSTED_NODES), &mut stored.as_slice())
+                .unwrap();
         assert_eq!((read.untrusted(), read.roles()), (state.untrusted(), state.roles()));
     });
 }

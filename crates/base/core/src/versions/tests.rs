@@ -15,7 +15,7 @@ fn cluster_file() -> ClusterFile {
     let declaration = ClusterDeclaration::validate(prescribed_for("solo", 1).unwrap()).unwrap();
     let member = (NodeKey::from_seed([1; 32]).id(), InitialMember::named("node-1"));
     let cluster_file = ClusterFile::validate(declaration, [member], None).unwrap();
-    cluster_file.at_level(FeatureLevel::USERS)
+    cluster_file.at_level(FeatureLevel::up_to(4))
 }
 
 fn key(name: &str) -> Bytes {

@@ -35,15 +35,15 @@ impl ClusterAdmin for MadeUpCluster {
             cluster: ClusterSummary {
                 id: "native/homelab/solo".to_owned(),
                 name: "homelab".to_owned(),
-                api: None,
-                backend: None,
+                api: "pure-raft".to_owned(),
+                backend: "openraft".to_owned(),
                 digest: "00".repeat(32).parse().unwrap(),
                 state: QuorumState::Formed,
                 revision: 7,
                 term: 2,
                 leader: Some("node-1".to_owned()),
                 redundancy: Redundancy::default(),
-                feature_level: Some(1),
+                feature_level: 8,
                 upgrade: None,
             },
             nodes: vec![NodeStatus {

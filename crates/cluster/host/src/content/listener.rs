@@ -7,7 +7,6 @@ use std::convert::Infallible;
 use std::io;
 use std::net::{Ipv6Addr, SocketAddr};
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::Request;
@@ -20,9 +19,6 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use crate::listen::{ListenerOrigins, http_server, take_over};
-
-/// Interval at which a node checks whether its cluster can have a registry.
-pub(super) const LEVEL_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The header by which agents distinguish their cluster's registry from another cluster's on the same machine.
 const CLUSTER_HEADER: HeaderName = HeaderName::from_static("x-revoada-cluster");
 

@@ -10,7 +10,6 @@ use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderName, Method, Uri, header};
 use axum::response::{IntoResponse as _, Response};
 use futures::future::BoxFuture;
-use revoada_content::ContentService;
 use revoada_core::Digest;
 use revoada_core::declaration::UpstreamRegistry;
 use revoada_jobs::JobsService;
@@ -86,7 +85,6 @@ async fn forward(rpc: NodeRpc, request: Request) -> Response {
 /// The registry of a trusted node, as it answers for the work of untrusted ones.
 #[derive(Clone)]
 pub(super) struct WorkRegistry {
-    pub content: ContentService,
     pub registry: ImageRegistry,
     pub jobs: JobsService,
     pub upstreams: Vec<UpstreamRegistry>,
@@ -122,9 +120,6 @@ impl WorkRegistry {
     }
 
     async fn answer_pull(&self, node: &AskingNode, request: Request) -> Response {
-        if let Err(error) = self.content.require_level().await {
-            return unavailable(error);
-        }
         let names = match self.jobs.images_of(node.id).await {
             Ok(names) => names,
             Err(error) => return unavailable(error),

@@ -14,8 +14,8 @@ use parking_lot::Mutex;
 use revoada_attest::{NodeId, NodeKey};
 use revoada_core::cluster_file::ClusterFile;
 use revoada_core::error::{ErrorChain, ErrorKind};
+use revoada_core::limits;
 use revoada_core::machine::ClusterCommand;
-use revoada_core::{FeatureLevel, limits};
 use revoada_mesh::addresses::OwnAddress;
 use revoada_mesh::consensus::{Consensus, ProposeError};
 use revoada_mesh::keyspace::WallClock;
@@ -82,12 +82,6 @@ impl HttpsRequestFailure {
 
     fn unavailable(error: &(dyn std::error::Error + 'static)) -> Self {
         Self::new(ErrorKind::Unavailable, ErrorChain(error).to_string())
-    }
-
-    fn unsupported() -> Self {
-        let message = "the cluster has no CA for the HTTPS API until all nodes run 0.5.0 or newer: upgrade them, and \
-                       run `revoada upgrade finish`";
-        Self::new(ErrorKind::Unsupported, message)
     }
 }
 
@@ -187,11 +181,10 @@ impl HttpsKeeper {
         consensus.read(|state| state.https_authority().map_or(0, |record| record.index))
     }
 
-    /// Returns true if the feature level allows a CA, and a node needs one.
+    /// Returns true if a node needs a CA.
     pub(super) fn is_needed(&self) -> bool {
         let is_served = || self.view.borrow().values().any(|peer| peer.facts.https.is_some());
-        self.consensus.read(|state| state.feature_level()) >= FeatureLevel::USERS
-            && (self.certificates.is_some() || is_served())
+        self.certificates.is_some() || is_served()
     }
 
     fn warn(&self, what: &str, failure: &HttpsRequestFailure) {
@@ -341,7 +334,7 @@ impl HttpsKeeper {
         let (index, record) = match self.ask(self.consensus.leader(), request, self.ask_limit()).await {
             Ok(HttpsPeerAnswer::Authority { index, record }) => (index, record),
             Ok(_) => return true,
-            Err(failure) => return failure.kind == ErrorKind::Unsupported,
+            Err(_) => return false,
         };
         *self.authority.lock() = Some(record.public.clone());
         // A node that has just joined receives the key with the next record.
@@ -394,8 +387,7 @@ impl HttpsKeeper {
             }
             let body = serde_json::to_vec(&request).expect("a request has string keys only");
             let answer = send(self.consensus.clone(), node, body.into(), limit).await?;
-            // An earlier version answers with a refusal of another form.
-            serde_json::from_slice(&answer).unwrap_or_else(|_| Err(HttpsRequestFailure::unsupported()))
+            serde_json::from_slice(&answer).unwrap_or_else(|error| Err(HttpsRequestFailure::unavailable(&error)))
         })
     }
 
@@ -423,9 +415,6 @@ impl HttpsKeeper {
             }
             HttpsPeerRequest::Rotate => {
                 self.catch_up().await?;
-                if self.consensus.read(|state| state.feature_level()) < FeatureLevel::USERS {
-                    return Err(HttpsRequestFailure::unsupported());
-                }
                 self.change_record(true).await.map(|()| HttpsPeerAnswer::Done)
             }
             HttpsPeerRequest::Report { sha256 } => {

@@ -127,7 +127,6 @@ impl ConnectionCredentials {
 mod tests {
     use std::io;
 
-    use revoada_core::FeatureLevel;
     use revoada_core::error::ErrorKind;
     use revoada_store::MemoryKeyspace;
     use revoada_store::access::AccessSurroundings;
@@ -176,10 +175,6 @@ mod tests {
 
         fn operator_token(&self, _: Option<&[u8]>) -> Result<Digest, String> {
             Err("renew it".to_owned())
-        }
-
-        fn feature_level(&self) -> FeatureLevel {
-            FeatureLevel::NEWEST
         }
 
         async fn remember(&self, _: revoada_store::access::AccessFileWrite) -> io::Result<()> {

@@ -278,13 +278,7 @@ fn host_context<'a>(
     HostContext {
         options,
         roster: Arc::new(roster),
-        versions: versions::of(
-            options,
-            &node.cluster_file,
-            &working.access,
-            keyspace,
-            resources.clone(),
-        ),
+        versions: versions::of(options, &node.cluster_file, keyspace, resources.clone()),
         resources,
         metrics: working.metrics.clone(),
         certificates: bound.https.as_ref().map(|https| https.certificates.clone()),

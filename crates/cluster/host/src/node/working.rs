@@ -21,6 +21,8 @@ use super::opened::OpenedNode;
 use super::{NodeStartReason, start_log, trial};
 use crate::boot::BootError;
 use crate::options::NodeOptions;
+#[cfg(feature = "content")]
+use crate::program_upgrade::is_on_trial;
 use crate::{access, addresses, login_secret, process_metrics, snapshot_folder};
 
 /// The parts of a node that its subsystems and its APIs build on.
@@ -77,8 +79,9 @@ impl WorkingNode {
             bounds_history: options.faces.bounds_history(&bounds),
             room: node.serves_etcd.then(|| Arc::new(room) as RoomCheck),
             check_declaration: trial::check(options, cluster_file.declaration(), plain.clone()),
+            raises_level: !is_on_trial(&config.folder),
         });
-        let access = access::open(options, consensus, keyspace.clone(), member.api_token.clone());
+        let access = access::open(options, keyspace.clone(), member.api_token.clone());
         let store = access.in_snapshots_of(store);
 
         let tasks = &mut member.tasks;
@@ -107,6 +110,11 @@ impl WorkingNode {
             components,
         })
     }
+}
+
+#[cfg(not(feature = "content"))]
+const fn is_on_trial(_folder: &Path) -> bool {
+    false
 }
 
 /// Returns what the node first reports about itself.

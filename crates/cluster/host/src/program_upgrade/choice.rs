@@ -116,6 +116,11 @@ impl ProgramFolder {
         self.0.join(address.to_string()).join("revoada")
     }
 
+    /// Returns the path of the program to which a choice goes back.
+    pub(super) fn former_program(&self, choice: &ProgramChoice, launcher: &ProgramLauncher) -> PathBuf {
+        (choice.former).map_or_else(|| launcher.installed.clone(), |former| self.program(former))
+    }
+
     fn description_file(&self, address: ContentAddress) -> PathBuf {
         self.0.join(address.to_string()).join("description.json")
     }

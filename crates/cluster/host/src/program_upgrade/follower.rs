@@ -21,6 +21,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::choice::{ChoiceStage, ProgramChoice, ProgramFolder, ProgramLauncher, address_of, launcher};
 use super::limits::{COMPONENTS_WAIT_MAX, PROBE_WAIT_MAX, REPORT_PAUSE_MAX, REPORT_PAUSE_MIN};
 use super::model::{CANNOT_GO_BACK, RolloutNodeState, RolloutOrder, RolloutReport, RolloutStep, SignedRelease};
+use super::old_cluster;
 use super::prepare::{ProgramPreparation, blocking, probe};
 
 /// The reason why a node without a launcher refuses rollouts.
@@ -32,6 +33,9 @@ pub(super) const EMBEDDED: &str = "the node is part of another program, or was s
 pub(super) trait RolloutSource: Send + Sync {
     /// Sends a report to the leader, with a time limit. An answer proves that this node works with a majority.
     async fn report(&self, report: RolloutReport) -> Result<RolloutOrder, ContentError>;
+
+    /// Returns true if the last rollout began at a feature level that this program does not serve.
+    async fn began_too_low(&self) -> Result<bool, ContentError>;
 
     /// Waits until there may be something to do. `pause` is the leader's pause between reports.
     async fn rest(&self, pause: Duration);
@@ -188,7 +192,7 @@ impl RolloutFollower {
     }
 
     async fn prepare(&mut self, release: SignedRelease, feature_level: u32) -> io::Result<()> {
-        // An older leader does not read `chosen`, and offers a resumed rollout again. A new choice would lose the way back.
+        // A new choice for the same rollout would lose the way back.
         if self.choice.as_ref().is_some_and(|choice| choice.rollout == release.id) {
             self.offered = None;
             return Ok(());
@@ -257,9 +261,7 @@ impl RolloutFollower {
         };
         // The file may be deleted, or the configuration may have a new field. A program on trial is worse in any case.
         if let Some(launcher) = launcher().filter(|_| choice.stage == ChoiceStage::Kept) {
-            let former = choice
-                .former
-                .map_or_else(|| launcher.installed.clone(), |former| self.folder.program(former));
+            let former = self.folder.former_program(&choice, launcher);
             if let Ok(Err(error)) = timeout(PROBE_WAIT_MAX, probe(&former, &launcher.config)).await {
                 let why = format!("{CANNOT_GO_BACK}: {}: {error}", former.display());
                 tracing::error!(why, "this node cannot roll back, and keeps running the new binary");
@@ -279,6 +281,17 @@ impl RolloutFollower {
         let (heartbeat, beat) = (self.folder.heartbeat(), self.started.elapsed().as_millis());
         blocking(move || fs::write(heartbeat, beat.to_string())).await?;
         let since = self.served_until.take();
+        match self.source.began_too_low().await {
+            Ok(false) => {}
+            Ok(true) => {
+                choice.fail(old_cluster::failure());
+                return self.choose(choice).await;
+            }
+            Err(error) => {
+                tracing::debug!(%error, "cannot read the rollout");
+                return Ok(());
+            }
+        }
         if let Some(why) = self.broken_component(&choice.components) {
             if self.started.elapsed() < self.served + COMPONENTS_WAIT_MAX {
                 return Ok(());

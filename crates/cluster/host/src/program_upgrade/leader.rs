@@ -34,7 +34,7 @@ use super::model::{
 };
 use super::plan::{self, RestartRank, RolloutClusterView, RolloutNodeView};
 use super::records::StoredRollout;
-use super::service::{catch_up, send};
+use super::service::send;
 
 /// The last report of a node.
 struct ReportingNode {
@@ -135,14 +135,6 @@ impl RolloutLeader {
     }
 
     pub async fn read(&self) -> Result<StoredRollout, ContentError> {
-        let is_too_early = || self.feature_level() < FeatureLevel::CONTENT.number();
-        if is_too_early() {
-            // A node that has just started may not have applied the level yet.
-            catch_up(self.consensus.clone()).await?;
-        }
-        if is_too_early() {
-            return Ok(StoredRollout::default());
-        }
         StoredRollout::read(&self.content, self.feature_level()).await
     }
 
@@ -153,7 +145,7 @@ impl RolloutLeader {
     }
 
     fn feature_level(&self) -> u32 {
-        self.consensus.read(|state| state.feature_level().number())
+        self.consensus.feature_level().number()
     }
 
     fn pause(&self) -> Duration {
@@ -319,7 +311,6 @@ impl RolloutLeader {
 
     /// Begins a rollout. Repeating the request while that runs changes nothing.
     pub async fn start(&self, request: RolloutRequest) -> Result<(), ContentError> {
-        self.content.require_level().await?;
         if !(TRIAL_MIN..=TRIAL_MAX).contains(&Duration::from_millis(request.trial_ms)) {
             let message = "the trial must last between one second and one hour";
             return Err(ContentError::new(ErrorKind::Invalid, message));
@@ -375,8 +366,7 @@ impl RolloutLeader {
                 "a rollout is running, and its nodes may have to roll back: `revoada upgrade status` shows it";
             return Err(ContentError::new(ErrorKind::Conflict, message));
         }
-        let has_rollouts = stored.feature_level >= FeatureLevel::CONTENT.number();
-        if !has_rollouts || stored.feature_level >= level.number() {
+        if stored.feature_level >= level.number() {
             return Ok(());
         }
         // After the read, so that no node has gone back unseen. A finish that fails must leave the way back open.

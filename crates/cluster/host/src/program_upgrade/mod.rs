@@ -10,6 +10,7 @@ mod follower;
 mod leader;
 mod limits;
 mod model;
+mod old_cluster;
 #[cfg(test)]
 mod pinned;
 mod plan;
@@ -26,7 +27,8 @@ pub use model::{
     ProgramDescription, RolloutFailure, RolloutNodeState, RolloutNodeStatus, RolloutPhase, RolloutRequest,
     RolloutStatus,
 };
-pub use prepare::version_order;
+pub use old_cluster::fails_trial_at_once;
+pub(crate) use old_cluster::is_on_trial;
 pub(crate) use service::NodeRollout;
 pub use signature::{ReleaseSignatureError, verify_release};
 #[cfg(feature = "jobs")]

@@ -14,7 +14,7 @@ use super::limits::TEXT_CHARS_MAX;
 /// The name of the record among those of the content service.
 pub(super) const RECORD: &str = "rollout";
 
-/// The beginning of the reason of a node that has failed to go back. A further state would stop older leaders.
+/// The beginning of the reason of a node that has failed to go back. A further state would stop a leader of 0.8.0.
 pub(super) const CANNOT_GO_BACK: &str = "its previous program cannot start";
 
 /// The addition to the reason for a refusal that leaves a completed rollout in force.

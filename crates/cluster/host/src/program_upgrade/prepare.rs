@@ -13,6 +13,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use revoada_content::BlobInfo;
 use revoada_core::error::ErrorChain;
+use revoada_core::feature_level::version_order;
 use revoada_net::backoff::Backoff;
 use revoada_node::VERSION;
 use revoada_system::durable_file::{DurableFile, FileReaders};
@@ -127,7 +128,7 @@ pub(super) async fn probe(program: &Path, config: &Path) -> io::Result<ProgramDe
         };
         return Err(io::Error::other(why));
     }
-    serde_json::from_slice(&stdout).map_err(|_| io::Error::other("it is not revoada 0.7.0 or later"))
+    serde_json::from_slice(&stdout).map_err(|_| io::Error::other("it does not describe itself as a version of revoada"))
 }
 
 async fn beginning(output: Option<impl AsyncRead + Unpin>) -> io::Result<Vec<u8>> {
@@ -209,16 +210,6 @@ fn check_version(program: &ProgramDescription, running: &str, level: u32, allow_
     Ok(())
 }
 
-/// Orders versions by their numbers, a pre-release before its release. An unknown one is older than all others.
-pub fn version_order(version: &str) -> Vec<u64> {
-    let numbers = version.split('-').next().unwrap_or_default().split('.');
-    let mut order: Vec<u64> = numbers.filter_map(|number| number.parse().ok()).collect();
-    if !order.is_empty() {
-        order.push(u64::from(!version.contains('-')));
-    }
-    order
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -236,14 +227,14 @@ mod tests {
     fn an_older_version_needs_the_flag_and_a_lower_level_is_always_refused() {
         let check = |version: &str, feature_level, allow_older| {
             let version = version.to_owned();
-            check_version(&ProgramDescription { version, feature_level }, "0.9.1", 6, allow_older)
+            check_version(&ProgramDescription { version, feature_level }, "0.9.1", 8, allow_older)
         };
-        assert_eq!(check("0.10.0", 7, false), Ok(()));
-        assert_eq!(check("0.9.1", 6, false), Ok(()));
-        assert!(check("0.9.0", 6, false).unwrap_err().contains("--allow-older"));
-        assert!(check("0.9.1-rc1", 6, false).unwrap_err().contains("--allow-older"));
-        assert_eq!(check("0.9.0", 6, true), Ok(()));
-        assert!(check("0.6.0", 5, true).unwrap_err().contains("the cluster has 6"));
+        assert_eq!(check("0.10.0", 9, false), Ok(()));
+        assert_eq!(check("0.9.1", 8, false), Ok(()));
+        assert!(check("0.9.0", 8, false).unwrap_err().contains("--allow-older"));
+        assert!(check("0.9.1-rc1", 8, false).unwrap_err().contains("--allow-older"));
+        assert_eq!(check("0.9.0", 8, true), Ok(()));
+        assert!(check("0.8.0", 7, true).unwrap_err().contains("the cluster has 8"));
     }
 
     #[test]

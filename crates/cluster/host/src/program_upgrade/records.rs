@@ -17,7 +17,6 @@ use super::model::{RECORD, RolloutRecord};
 const DECIDED_LEVEL: &str = "upgrade-level";
 
 /// The records of rollouts, as they were read.
-#[derive(Default)]
 pub(super) struct StoredRollout {
     /// The last rollout.
     pub record: Option<RolloutRecord>,

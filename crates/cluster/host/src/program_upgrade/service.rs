@@ -21,7 +21,6 @@ use revoada_attest::NodeId;
 use revoada_content::{BlobInfo, BlobStream, ContentError};
 use revoada_core::FeatureLevel;
 use revoada_core::error::ErrorKind;
-use revoada_core::timestamp::milliseconds;
 use revoada_mesh::consensus::{Consensus, ProposeError};
 use revoada_mesh::runtime::Runtime;
 use revoada_node::SubsystemContext;
@@ -33,8 +32,9 @@ use tokio_util::sync::CancellationToken;
 use super::choice::{ProgramFolder, launcher};
 use super::follower::{EMBEDDED, RolloutFollower, RolloutSource};
 use super::leader::RolloutLeader;
-use super::limits::{REPORT_PAUSE_MAX, REQUEST_WAIT_MAX, TRUSTED_REST_PAUSES};
-use super::model::{RolloutAnswer, RolloutCall, RolloutNodeState, RolloutOrder, RolloutReport, RolloutStep};
+use super::limits::{REQUEST_WAIT_MAX, TRUSTED_REST_PAUSES};
+use super::model::{RolloutAnswer, RolloutCall, RolloutOrder, RolloutReport};
+use super::old_cluster;
 use crate::content::NodeContent;
 use crate::host_context::HostContext;
 use crate::listen::error_response;
@@ -148,7 +148,7 @@ impl Subsystem for NodeRollout {
     }
 }
 
-const OTHER_VERSION: &str = "the leader runs a version without rollouts: upgrade the nodes by hand this time";
+const OTHER_VERSION: &str = "this version cannot read the leader's answer: upgrade the nodes by hand this time";
 
 /// Generic and boxed, because only then does the compiler see that the future is `Send`.
 fn ask<R: Runtime>(
@@ -160,7 +160,7 @@ fn ask<R: Runtime>(
 }
 
 /// Waits until this node has applied all committed entries, unless it no longer replicates. Generic for the same reason.
-pub(super) fn catch_up<R: Runtime>(consensus: Consensus<R>) -> BoxFuture<'static, Result<(), ContentError>> {
+fn catch_up<R: Runtime>(consensus: Consensus<R>) -> BoxFuture<'static, Result<(), ContentError>> {
     Box::pin(async move {
         match consensus.newest().await {
             Err(error) if !consensus.is_left_out().await => {
@@ -234,16 +234,9 @@ impl RolloutService {
 
     /// Sends the leader the report of this node, or of an untrusted one.
     pub async fn forward(&self, node: NodeId, report: RolloutReport) -> Result<RolloutOrder, ContentError> {
-        // A program whose reports nobody understands could never be rolled back, so it must not pass its trial.
-        let is_on_trial = matches!(report.state, RolloutNodeState::Trying { .. });
-        match self.call_leader(RolloutCall::Report { node, report }).await {
-            Ok(RolloutAnswer::Order(order)) => Ok(order),
-            Err(error) if is_on_trial || error.kind != ErrorKind::Unsupported => Err(error),
-            // A leader that supports rollouts wakes the node.
-            _ => Ok(RolloutOrder {
-                step: RolloutStep::Rest,
-                pause_ms: milliseconds(REPORT_PAUSE_MAX),
-            }),
+        match self.call_leader(RolloutCall::Report { node, report }).await? {
+            RolloutAnswer::Order(order) => Ok(order),
+            _ => Err(ContentError::new(ErrorKind::Unsupported, OTHER_VERSION)),
         }
     }
 }
@@ -262,6 +255,11 @@ impl RolloutSource for RolloutService {
         };
         let late = |_| ContentError::new(ErrorKind::Unavailable, "the leader did not respond in time");
         timeout(REQUEST_WAIT_MAX, reported).await.map_err(late)?
+    }
+
+    async fn began_too_low(&self) -> Result<bool, ContentError> {
+        let record = self.leader.read().await?.record;
+        Ok(record.is_some_and(|record| old_cluster::is_too_low(record.feature_level)))
     }
 
     async fn rest(&self, pause: Duration) {

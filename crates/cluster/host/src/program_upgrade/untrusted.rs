@@ -124,6 +124,11 @@ impl RolloutSource for UntrustedRolloutSource {
         read_json(answer.map_err(unavailable)??).await
     }
 
+    /// An untrusted node gets a program only after the trusted ones have kept it.
+    async fn began_too_low(&self) -> Result<bool, ContentError> {
+        Ok(false)
+    }
+
     async fn rest(&self, pause: Duration) {
         tokio::time::sleep(REST_FACTOR * pause).await;
     }

@@ -15,7 +15,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use revoada_attest::Digest;
-use revoada_core::FeatureLevel;
 use revoada_core::cluster_file::ClusterFile;
 use revoada_core::machine::ReplicatedState;
 use serde::{Deserialize, Serialize};
@@ -26,7 +25,7 @@ use crate::failpoints::{self, Failpoint};
 use crate::files::{NodeFileSystem, OpenFile, SequentialFile};
 
 const MAGIC: &[u8; 8] = b"RVCHKPNT";
-/// The newest format that this program reads.
+/// The format that this program writes. Format 1 has the same layout.
 const FORMAT: u32 = 2;
 const DIGEST_BYTES: u64 = 32;
 const HEADER_BYTES_MAX: u32 = 1 << 20;
@@ -71,14 +70,6 @@ pub enum CheckpointFileError {
         /// The digest of the file's cluster.
         found: Digest,
     },
-}
-
-/// Returns the format for a state: 2 if it has a feature level, so that versions without feature levels refuse it.
-fn format_of(state: &ReplicatedState) -> u32 {
-    match state.feature_level() {
-        FeatureLevel::FIRST => 1,
-        _ => FORMAT,
-    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -254,7 +245,7 @@ impl CheckpointFolder {
                 hasher: blake3::Hasher::new(),
             };
             out.write_all(MAGIC)?;
-            out.write_all(&format_of(&state).to_le_bytes())?;
+            out.write_all(&FORMAT.to_le_bytes())?;
             let header = cbor4ii::serde::to_vec(
                 Vec::new(),
                 &CheckpointHeader {

@@ -22,7 +22,6 @@ use super::propose::{AppendAttempt, ProposeError, append};
 use super::read::{LinearizableReadError, LinearizableReads};
 use super::receipts::{ReceivedOutcome, WriteReceipts};
 use super::renewals::UncommittedRenewals;
-use super::time::Uptime;
 use super::types::Raft;
 use crate::runtime::{Instant as _, InstantOf, Runtime};
 use crate::transport::link::{LinkMessage, write};
@@ -31,12 +30,12 @@ use crate::transport::{ChannelBinding, FramedStream as _, NodeConnection};
 pub(super) mod verb {
     pub const PROPOSE: u8 = 1;
     pub const READ_INDEX: u8 = 2;
-    /// Answered at once, by older versions as an unknown request of the range for [`super::ExtraRequestHandler`].
+    /// Answered at once.
     pub const PROBE: u8 = u8::MAX;
     /// Asks for the outcome of a write of a broken connection: the connection's binding and the call number are the body.
-    /// The answer is that of the write, or empty if this process does not know it. Older versions answer as above.
+    /// The answer is that of the write, or empty if this process does not know it.
     pub const OUTCOME: u8 = u8::MAX - 2;
-    /// Waits until the renewals of a lease are committed; its id is the body. Older versions answer as above.
+    /// Waits until the renewals of a lease are committed; its id is the body.
     pub const SETTLE_RENEWALS: u8 = u8::MAX - 1;
 }
 
@@ -144,7 +143,7 @@ pub async fn serve<R: Runtime>(
             let place = ManuallyDrop::new(unanswered.token());
             R::detach(async move {
                 let _slot = slot;
-                let body = sendable(encode(&propose(&raft, reads.uptime(), body).await));
+                let body = sendable(encode(&propose(&raft, &reads, body).await));
                 if let Some(receipt) = receipt.flatten() {
                     receipt.send_replace(Some(kept(&body)));
                 }
@@ -189,7 +188,7 @@ fn leaves_out<R: Runtime>(raft: &Raft<R>, me: &NodeId, peer: &NodeId) -> bool {
     membership.get_node(me).is_some() && membership.get_node(peer).is_none()
 }
 
-async fn propose<R: Runtime>(raft: &Raft<R>, uptime: Uptime<R>, batch: Bytes) -> AppendAttempt {
+async fn propose<R: Runtime>(raft: &Raft<R>, reads: &LinearizableReads<R>, batch: Bytes) -> AppendAttempt {
     // An invalid batch must not reach the log: every node would stop when it applies the entry, and again after each
     // start.
     let mut commands = match ClusterCommand::decode_batch(&batch) {
@@ -200,9 +199,9 @@ async fn propose<R: Runtime>(raft: &Raft<R>, uptime: Uptime<R>, batch: Bytes) ->
             )));
         }
     };
-    let batch = uptime.stamped(&mut commands).unwrap_or(batch);
+    let batch = reads.uptime().stamped(&mut commands).unwrap_or(batch);
     drop(commands);
-    append(raft, batch).await
+    append(raft, reads.shared(), batch).await
 }
 
 async fn outcome(receipts: &WriteReceipts, body: &[u8]) -> Bytes {

@@ -22,6 +22,7 @@ mod log_store;
 mod machine;
 mod membership;
 mod network;
+mod oldest_level;
 mod paced_writer;
 pub mod peers;
 mod propose;
@@ -466,8 +467,7 @@ impl<R: Runtime> Consensus<R> {
 
     /// Proposes one command, on this node or through the leader.
     pub async fn propose(&self, command: ClusterCommand) -> Result<CommandReply, ProposeError> {
-        let level = self.shared.read(ReplicatedState::feature_level);
-        self.proposer.propose(command, level).await
+        self.proposer.propose(command).await
     }
 
     /// Waits until this node's state includes every write that any node acknowledged before the call.

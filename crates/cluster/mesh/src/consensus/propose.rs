@@ -18,10 +18,9 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, ForwardReason, RaftError};
 use revoada_attest::NodeId;
 use revoada_attest::planted::{Bug, is_planted};
-use revoada_core::FeatureLevel;
 use revoada_core::error::ErrorChain;
 use revoada_core::limits;
-use revoada_core::machine::{ClusterCommand, CommandReply, ReplicatedState};
+use revoada_core::machine::{ClusterCommand, CommandReply};
 use revoada_store::admin::AdminError;
 use revoada_store::{Exhausted, GroupChangeError, KeyspaceError, OutcomeUnknown, Unavailable};
 use serde::{Deserialize, Serialize};
@@ -29,6 +28,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::forward;
 use super::machine::SharedAppliedState;
+use super::oldest_level::awaits_raise;
 use super::peers::{AddressBook, LinkLane, PeerLinks};
 use super::retry::LeaderBackoff;
 use super::time::Uptime;
@@ -107,14 +107,6 @@ struct WaitingCommand {
     answer: oneshot::Sender<Result<CommandReply, ProposeError>>,
 }
 
-/// Returns the size of the largest command in a cluster of this level, in bytes.
-fn command_bytes_max(level: FeatureLevel) -> usize {
-    match level {
-        FeatureLevel::FIRST => limits::FIRST_LEVEL_COMMAND_BYTES_MAX,
-        _ => limits::COMMAND_BYTES_MAX,
-    }
-}
-
 /// Returns the time that a large batch may take to reach another node, in addition to the usual timeouts.
 fn transfer_time(batch_bytes: usize) -> Duration {
     let beyond = batch_bytes.saturating_sub(limits::BATCH_BYTES_MAX) as u64;
@@ -165,11 +157,11 @@ impl Proposer {
         }
     }
 
-    /// Proposes one command to a cluster of this level, and waits for its reply.
+    /// Proposes one command, and waits for its reply.
     ///
     /// Waits without a limit while the queue is full. May be cancelled, but the command may still take effect.
-    pub async fn propose(&self, command: ClusterCommand, level: FeatureLevel) -> Result<CommandReply, ProposeError> {
-        let (bytes, bytes_max) = (command.size_hint(), command_bytes_max(level));
+    pub async fn propose(&self, command: ClusterCommand) -> Result<CommandReply, ProposeError> {
+        let (bytes, bytes_max) = (command.size_hint(), limits::COMMAND_BYTES_MAX);
         if bytes > bytes_max {
             return Err(ProposeError::TooLarge { bytes, bytes_max });
         }
@@ -278,8 +270,7 @@ impl<R: Runtime> BatchSender<R> {
     async fn send(&self, mut commands: Vec<ClusterCommand>) -> Result<Vec<CommandReply>, ProposeError> {
         let batch = ClusterCommand::encode_batch(&commands);
         // The estimated size of a command omits parts that are rarely large; this is the real size.
-        let command_bytes_max = command_bytes_max(self.shared.read(ReplicatedState::feature_level));
-        let (bytes, bytes_max) = (batch.len(), command_bytes_max + limits::BATCH_BYTES_MAX);
+        let (bytes, bytes_max) = (batch.len(), limits::COMMAND_BYTES_MAX + limits::BATCH_BYTES_MAX);
         if bytes > bytes_max {
             return Err(ProposeError::TooLarge { bytes, bytes_max });
         }
@@ -300,7 +291,7 @@ impl<R: Runtime> BatchSender<R> {
                     // A leader without a quorum keeps the entries that it appended, and their outcome is unknown.
                     match R::timeout_at(
                         deadline.max(InstantOf::<R>::now() + self.timeout / 2) + transfer_time(bytes),
-                        append(&self.raft, batch),
+                        append(&self.raft, &self.shared, batch),
                     )
                     .await
                     {
@@ -401,7 +392,7 @@ impl<R: Runtime> BatchSender<R> {
             {
                 let limit = deadline.saturating_duration_since(InstantOf::<R>::now());
                 if let Ok(answer) = link.call(forward::verb::OUTCOME, body.clone(), limit).await {
-                    // An older version answers with something else.
+                    // A leader that does not know the outcome answers with nothing.
                     let is_known = cbor4ii::serde::from_slice::<AppendAttempt>(&answer).is_ok();
                     return if is_known {
                         Ok(answer)
@@ -453,8 +444,16 @@ pub(super) async fn superseded<R: Runtime>(raft: &Raft<R>, leader: NodeId) {
     R::sleep(Duration::from_millis(limits::SUPERSEDED_GRACE_MS)).await;
 }
 
+/// Appends a batch on this node, if it leads and the cluster has a feature level that it serves.
+pub(super) async fn append<R: Runtime>(raft: &Raft<R>, shared: &SharedAppliedState<R>, batch: Bytes) -> AppendAttempt {
+    if shared.read(awaits_raise) {
+        return AppendAttempt::Again("the leader has not raised the feature level of this old cluster yet".to_owned());
+    }
+    append_at_any_level(raft, batch).await
+}
+
 /// Appends a batch on this node, if it leads.
-pub(super) async fn append<R: Runtime>(raft: &Raft<R>, batch: Bytes) -> AppendAttempt {
+pub(super) async fn append_at_any_level<R: Runtime>(raft: &Raft<R>, batch: Bytes) -> AppendAttempt {
     match raft.client_write(CommandBatch(batch)).await {
         Ok(written) => AppendAttempt::Done(written.data.0),
         Err(RaftError::APIError(ClientWriteError::ForwardToLeader(to))) => {

@@ -114,6 +114,11 @@ impl<R: Runtime> LinearizableReads<R> {
         self.here.uptime
     }
 
+    /// Returns the applied state of this node.
+    pub(super) fn shared(&self) -> &SharedAppliedState<R> {
+        &self.here.shared
+    }
+
     /// Returns the number of readers that wait for the next confirmation.
     pub(super) fn waiting(&self) -> usize {
         self.rounds.max_capacity() - self.rounds.capacity()

@@ -17,7 +17,6 @@ use bytes::Bytes;
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
 use parking_lot::Mutex;
-use revoada_core::FeatureLevel;
 use revoada_core::keyspace::{KeyspaceOperation, KeyspaceOutcome, KeyspaceView, LeaseId, OperationAnswer};
 use revoada_core::limits;
 use revoada_core::machine::ClusterCommand;
@@ -183,8 +182,7 @@ impl<R: Runtime> Consensus<R> {
         if leads_in(&self.raft).is_some() {
             drop(R::timeout(limit, self.renewals.settle(id)).await);
         } else {
-            // A leader of an older version refuses it, and has committed every renewal that it has answered. Without a
-            // leader the read fails.
+            // Without a leader the read fails.
             let id = Bytes::copy_from_slice(&id.to_le_bytes());
             drop(self.ask_leader(forward::verb::SETTLE_RENEWALS, id, limit).await);
         }
@@ -227,8 +225,7 @@ pub(super) async fn commit<R: Runtime>(renewals: Arc<UncommittedRenewals>, raft:
         };
         let proposals = leaving.iter().map(|id| {
             let renewal = KeyspaceOperation::LeaseKeepAlive { id: *id, now_ms: 0 };
-            // It is small enough for every level.
-            proposer.propose(ClusterCommand::Keyspace(renewal), FeatureLevel::FIRST)
+            proposer.propose(ClusterCommand::Keyspace(renewal))
         });
         let results = futures::future::join_all(proposals).await;
         {

@@ -75,10 +75,7 @@ impl<R: Runtime> NodeAdmin<R> {
         match serde_json::from_slice::<AuditAnswer>(&answer) {
             Ok(Ok(page)) => Ok(page),
             Ok(Err(why)) => Err(Unavailable::new(format!("{name} cannot read its audit log: {why}")).into()),
-            // An older node refuses the request in the words of a role request.
-            Err(_) => Err(AdminError::Unsupported {
-                what: format!("{name} runs a version that does not serve its audit log: upgrade it"),
-            }),
+            Err(_) => Err(Unavailable::new(format!("{name} does not serve its audit log now: try again")).into()),
         }
     }
 }

@@ -2,11 +2,9 @@
 
 use bytes::Bytes;
 use revoada_attest::NodeId;
-use revoada_attest::planted::{Bug, is_planted};
-use revoada_core::FeatureLevel;
 use revoada_core::declaration::{
-    BackendKind, ClusterDeclaration, ContentStrategy, DeclarationChange, DeclaredDifference, FaceKind, differences,
-    needs_restart, refusals,
+    BackendKind, ClusterDeclaration, DeclarationChange, DeclaredDifference, FaceKind, differences, needs_restart,
+    refusals,
 };
 use revoada_core::error::{ErrorChain, ErrorKind};
 use revoada_core::machine::{ClusterCommand, ReplicatedState};
@@ -28,16 +26,9 @@ type DeclarationAnswer = Result<PlannedDeclaration, LeaderRefusal>;
 
 /// Returns the reason why the declaration of this cluster cannot change, if there is one.
 fn closed<R: Runtime>(driver: &RoleDriver<R>) -> Option<LeaderRefusal> {
-    if driver.declaration().topology_ref().has_roster() {
-        let why = "etcd clients manage the members of this cluster: use `etcdctl member`";
-        return Some(LeaderRefusal::new(ErrorKind::Unsupported, why));
-    }
-    let level = driver.consensus.read(ReplicatedState::feature_level);
-    (level < FeatureLevel::DECLARES && !is_planted(Bug::DeclaresEarly)).then(|| {
-        let why =
-            "the declaration can change once the upgrade of the cluster is finished: run `revoada upgrade finish`";
-        LeaderRefusal::new(ErrorKind::Conflict, why)
-    })
+    let why = "etcd clients manage the members of this cluster: use `etcdctl member`";
+    let has_roster = driver.declaration().topology_ref().has_roster();
+    has_roster.then(|| LeaderRefusal::new(ErrorKind::Unsupported, why))
 }
 
 /// Returns true if it declares the Nomad API over a backend with which no node starts.
@@ -111,26 +102,6 @@ fn prepare<R: Runtime>(
              create a cluster with the backend openraft, and copy the resources with `revoada migrate`"
         );
         return Err(LeaderRefusal::new(ErrorKind::Invalid, why));
-    }
-    if next.face().kind() == FaceKind::Nomad
-        && driver.consensus.read(ReplicatedState::feature_level) < FeatureLevel::JOBS
-    {
-        let why = "the Nomad API needs a cluster whose upgrade is finished: run `revoada upgrade finish`";
-        return Err(LeaderRefusal::new(ErrorKind::Conflict, why));
-    }
-    if next.strategy().content != in_force.strategy().content
-        && next.strategy().content != ContentStrategy::default()
-        && driver.consensus.read(ReplicatedState::feature_level) < FeatureLevel::CONTENT
-    {
-        let why = "strategy.content needs a cluster whose upgrade is finished: run `revoada upgrade finish`";
-        return Err(LeaderRefusal::new(ErrorKind::Conflict, why));
-    }
-    if next.face().spec.has_kubernetes_options()
-        && driver.consensus.read(ReplicatedState::feature_level) < FeatureLevel::KUBERNETES_OPTIONS
-    {
-        let why = "the services of Kubernetes and the settings of its components need a cluster whose upgrade is \
-                   finished: run `revoada upgrade finish`";
-        return Err(LeaderRefusal::new(ErrorKind::Conflict, why));
     }
     let intent = RoleIntent {
         declared_at_ms: now_ms,
@@ -212,7 +183,7 @@ pub(super) async fn answer<R: Runtime>(driver: &RoleDriver<R>, body: &Bytes) -> 
 
 impl<R: Runtime> NodeAdmin<R> {
     pub(super) async fn ask_to_declare(&self, request: DeclarationRequest) -> Result<PlannedDeclaration, AdminError> {
-        // An older leader could not read the request.
+        // That is known without a leader.
         if let Some(refusal) = closed(&self.driver) {
             return Err(refusal.into());
         }

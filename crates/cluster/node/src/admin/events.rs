@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 
 use revoada_attest::{NodeId, TransitionKind};
-use revoada_core::FeatureLevel;
 use revoada_core::fencing::FenceRecords;
 use revoada_core::keyspace::space;
 use revoada_core::limits;
@@ -35,12 +34,11 @@ impl<R: Runtime> NodeAdmin<R> {
             let name = || consensus.read(|state| self.name_of(state, &leader));
             observed.see_leader(now_ms, term, leader, name);
         }
-        // An older version could read neither the file of events nor the leader's list. A node reports only the newest exit,
-        // so every check looks for them.
-        if consensus.read(ReplicatedState::feature_level) >= FeatureLevel::KUBERNETES_OPTIONS {
-            for (id, peer) in self.driver.view.borrow().iter() {
-                observed.see_exits(*id, &peer.facts.name, &peer.facts.programs);
-            }
+        // A node reports only the newest exit, so every check looks for them.
+        for (id, peer) in self.driver.view.borrow().iter() {
+            observed.see_exits(*id, &peer.facts.name, &peer.facts.programs);
+        }
+        {
             let mine = self.facts.borrow();
             observed.see_exits(self.driver.me, &mine.name, &mine.programs);
         }
@@ -104,7 +102,6 @@ impl<R: Runtime> NodeAdmin<R> {
         if !self.driver.consensus.view().leads {
             let limit = self.driver.status_limit();
             let answer = self.driver.consensus.ask_leader(EVENTS, bytes::Bytes::new(), limit);
-            // A leader of an older version answers with something else.
             if let Ok(Ok(answer)) = R::timeout(limit, answer).await {
                 leaders = serde_json::from_slice(&answer).unwrap_or_default();
             }

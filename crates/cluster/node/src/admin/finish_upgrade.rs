@@ -12,9 +12,6 @@ use crate::request_codes::FINISH_UPGRADE;
 use crate::role_grant::RefusalKind;
 use crate::upgrade::{self, RaiseError};
 
-/// The reason with which a leader without feature levels refuses the request. Released versions send it, so it cannot change.
-const UNKNOWN_REQUEST: &str = "the leader does not know this request";
-
 /// The leader's answer, as sent between nodes.
 #[derive(Serialize, Deserialize)]
 enum FinishUpgradeAnswer {
@@ -76,10 +73,6 @@ impl<R: Runtime> NodeAdmin<R> {
         });
         let answer = if knows_level || self.driver.consensus.view().leads {
             match self.ask_other_leader(FINISH_UPGRADE, Bytes::new()).await? {
-                // This node had not learned of the leader or its version yet.
-                Some(FinishUpgradeAnswer::Refused { why, .. }) if why == UNKNOWN_REQUEST => {
-                    refusal_for_old_leader(&self.driver)
-                }
                 Some(answer) => answer,
                 None => finish_here(self).await,
             }

@@ -1,7 +1,6 @@
 //! Permits to join: requests go to the leader, whichever node is asked.
 
 use bytes::Bytes;
-use revoada_core::FeatureLevel;
 use revoada_mesh::runtime::Runtime;
 use revoada_store::OutcomeUnknown;
 use revoada_store::admin::AdminError;
@@ -19,7 +18,7 @@ use crate::request_codes::PERMIT;
 pub(super) enum PermitQuery {
     Create(JoinPermitRequest),
     Revoke(String),
-    /// As `Create`, for a user; from feature level 4 on.
+    /// As `Create`, for a user.
     CreateAs {
         request: JoinPermitRequest,
         user: String,
@@ -48,8 +47,7 @@ impl<R: Runtime> NodeAdmin<R> {
         request: JoinPermitRequest,
         user: Option<&str>,
     ) -> Result<PermittedJoin, AdminError> {
-        let level = self.driver.consensus.read(|state| state.feature_level());
-        let query = match user.filter(|_| level >= FeatureLevel::USERS).map(str::to_owned) {
+        let query = match user.map(str::to_owned) {
             Some(user) => PermitQuery::CreateAs { request, user },
             None => PermitQuery::Create(request),
         };
@@ -58,7 +56,7 @@ impl<R: Runtime> NodeAdmin<R> {
     }
 
     pub(super) async fn ask_for_permit(&self, query: PermitQuery) -> Result<Option<PermittedJoin>, AdminError> {
-        // An older leader could not read the request.
+        // That is known without a leader.
         if let Some(refusal) = admit::closed(&self.driver) {
             return Err(refusal.into());
         }

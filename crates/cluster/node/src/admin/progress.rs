@@ -61,7 +61,6 @@ impl<R: Runtime> NodeAdmin<R> {
                 RoleRequest::Promote => votes,
                 RoleRequest::Demote | RoleRequest::Drain => !votes && !self.runs_payloads(node),
                 RoleRequest::Quarantine => state == Some(NodeState::Quarantined),
-                RoleRequest::MayDrain => true,
                 RoleRequest::Restore => !matches!(state, Some(NodeState::Quarantined | NodeState::Draining)),
                 RoleRequest::Remove => state == Some(NodeState::Evicted),
             }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use revoada_attest::NodeId;
-use revoada_core::{FeatureLevel, limits};
+use revoada_core::limits;
 use revoada_mesh::runtime::{Instant as _, InstantOf, Runtime};
 use revoada_store::admin::departure::{Departure, DepartureProgress};
 use revoada_store::admin::{AdminError, GrantedRoleRequest, RoleRequest};
@@ -123,9 +123,6 @@ impl<R: Runtime> NodeAdmin<R> {
         departure: Departure,
         user: Option<String>,
     ) -> Result<RoleRequestAnswer, AdminError> {
-        if self.may_have_older_leader() {
-            return self.depart_under_older_leader(node, departure, user).await;
-        }
         let asked = ForwardedDeparture { node, departure, user };
         let body = forwarding::encode(&asked)?;
         match self.ask_other_leader_within(DEPART, body, DECISION_MAX).await? {
@@ -134,44 +131,9 @@ impl<R: Runtime> NodeAdmin<R> {
         }
     }
 
-    /// Returns true unless the feature level or gossip shows that the leader decides about departures.
-    fn may_have_older_leader(&self) -> bool {
-        let (consensus, needed) = (&self.driver.consensus, FeatureLevel::REMOVAL_BLOCKERS);
-        if consensus.read(|state| state.feature_level()) >= needed || consensus.view().leads {
-            return false;
-        }
-        let (leader, view) = (consensus.leader(), self.driver.view.borrow());
-        let seen = leader.and_then(|leader| view.get(&leader));
-        seen.is_none_or(|leader| leader.facts.feature_level < needed.number())
-    }
-
-    /// Asks this node's subsystems in place of the leader's. Two removals can then count on each other.
-    async fn depart_under_older_leader(
-        &self,
-        node: NodeId,
-        departure: Departure,
-        user: Option<String>,
-    ) -> Result<RoleRequestAnswer, AdminError> {
-        if departure == Departure::Drain
-            && let refused @ RoleRequestAnswer::Refused { .. } =
-                self.ask_for_role(node, RoleRequest::MayDrain, None).await?
-        {
-            return Ok(refused);
-        }
-        if departure != Departure::ForcedRemove {
-            match departure::blockers::<R>(&self.subsystems, node, departure).await {
-                Ok(blockers) if blockers.is_empty() => {}
-                Ok(blockers) => return Ok(RoleRequestAnswer::Blocked(blockers)),
-                Err(refusal) => return Ok(refusal.into()),
-            }
-        }
-        self.ask_for_role(node, departure.role_request(), user).await
-    }
-
-    /// Decides about a plain request. An older node may have sent it, which cannot read an answer with blockers.
+    /// Decides about a plain request.
     async fn decide_role(&self, asked: ForwardedRoleRequest) -> RoleRequestAnswer {
-        let level = self.driver.consensus.read(|state| state.feature_level());
-        match departure_of(asked.role_request).filter(|_| level >= FeatureLevel::REMOVAL_BLOCKERS) {
+        match departure_of(asked.role_request) {
             Some(departure) => {
                 departure::decide(&self.driver, &self.subsystems, asked.node, departure, asked.user).await
             }

@@ -12,7 +12,7 @@ use crate::directory::NamedMember;
 use crate::quorum::silent_voters;
 use crate::request_codes::STATUS;
 
-/// The request for the status of a node that need not lead. Older versions ignore it, and answer only as the leader.
+/// The request for the status of a node that need not lead.
 const OF_ANY_NODE: &[u8] = b"any";
 
 impl<R: Runtime> NodeAdmin<R> {
@@ -72,7 +72,7 @@ impl<R: Runtime> NodeAdmin<R> {
         named.collect()
     }
 
-    /// Asks any node for the status. Returns none if it does not answer in time, or is of an older version.
+    /// Asks any node for the status. Returns none if it does not answer in time.
     pub(super) async fn status_of(&self, node: NodeId) -> Option<ClusterStatus> {
         let limit = self.driver.status_limit();
         let answer = self

@@ -1,6 +1,5 @@
 //! Requests about untrusted nodes: they go to the leader, whichever node is asked.
 
-use revoada_core::FeatureLevel;
 use revoada_core::declaration::FaceKind;
 use revoada_mesh::runtime::Runtime;
 use revoada_store::OutcomeUnknown;
@@ -8,7 +7,6 @@ use revoada_store::admin::untrusted::{RevokedWithNodes, TrustedNode};
 use revoada_store::admin::{AdminError, GrantedRoleRequest, RoleRequest};
 
 use super::{NodeAdmin, forwarding};
-use crate::joining::shared_permit::unfinished_upgrade;
 use crate::refusal::LeaderRefusal;
 use crate::request_codes::UNTRUSTED;
 use crate::untrusted::leader::{UntrustedAnswer, UntrustedQuery, ask_leader};
@@ -25,11 +23,6 @@ impl<R: Runtime> NodeAdmin<R> {
     }
 
     async fn ask_about_untrusted(&self, query: UntrustedQuery) -> Result<UntrustedAnswer, AdminError> {
-        // An older leader could not read the request.
-        if self.driver.consensus.read(|state| state.feature_level()) < FeatureLevel::JOBS && !self.may_have_untrusted()
-        {
-            return Err(unfinished_upgrade().into());
-        }
         let answer: Result<_, LeaderRefusal> =
             match self.ask_other_leader(UNTRUSTED, forwarding::encode(&query)?).await? {
                 Some(answer) => answer,

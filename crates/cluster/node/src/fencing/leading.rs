@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use revoada_attest::NodeId;
 use revoada_attest::planted::{Bug, is_planted};
-use revoada_core::FeatureLevel;
 use revoada_core::error::ErrorChain;
 use revoada_core::fencing::{FenceChange, FenceContacts, FenceRecord, FenceRecords, FenceRefused};
 use revoada_core::keyspace::space;
@@ -116,16 +115,12 @@ impl<R: Runtime> Fencing<R> {
     }
 
     async fn arm(&self, node: NodeId, ended: Option<u64>, is_empty: bool) -> Result<FenceAnswer, String> {
-        let (is_member, level) = self.options.consensus.read(|state| {
-            let is_member = state.roles().get(&node).is_some_and(|record| record.is_member());
-            (is_member, state.feature_level())
-        });
+        let is_member = self
+            .options
+            .consensus
+            .read(|state| state.roles().get(&node).is_some_and(|record| record.is_member()));
         if !is_member {
             return Err("it is not a member of the cluster".to_owned());
-        }
-        if level < FeatureLevel::FENCES {
-            let why = "nodes of an older version could not renew its lease: run `revoada upgrade finish` first";
-            return Err(why.to_owned());
         }
         let hold_ms = self.options.timing.hold_ms();
         let change = FenceChange::Arm {

@@ -9,12 +9,12 @@ use revoada_attest::{Block, BlockBody, NodeId, Role, Transition, TransitionKind}
 use revoada_core::declaration::BackendKind;
 use revoada_core::error::ErrorKind;
 use revoada_core::joining::{JoinPermit, JoinPermitChange, JoinTerms, NodeJoin};
+use revoada_core::limits;
 use revoada_core::machine::{ClusterCommand, CommandRefused, ReplicatedState};
 use revoada_core::policy::admission;
 use revoada_core::roles::{MemberLiveness, NodeLocation, NodeRecord, Roles, with_requester};
 use revoada_core::timestamp::{Timestamp, milliseconds};
 use revoada_core::untrusted::{UntrustedChange, UntrustedNodes};
-use revoada_core::{FeatureLevel, limits};
 use revoada_mesh::consensus::ProposeError;
 use revoada_mesh::failpoints::{self, Failpoint};
 use revoada_mesh::runtime::{Instant as _, InstantOf, Runtime, elapsed};
@@ -42,7 +42,7 @@ pub(crate) struct CheckedJoiner {
     pub permit: NodeId,
     /// Its address.
     pub address: SocketAddr,
-    /// The address from which it calls; none from a member below feature level 5.
+    /// The address from which it calls.
     #[serde(default)]
     pub source: Option<IpAddr>,
     /// The member has reached it there. Without that, the leader only decides whether the machine may join.
@@ -80,11 +80,6 @@ pub(crate) fn closed<R: Runtime>(driver: &RoleDriver<R>) -> Option<LeaderRefusal
              backend openraft, and copy the resources with `revoada migrate`"
         );
         return Some(LeaderRefusal::new(ErrorKind::Unsupported, why));
-    }
-    let level = driver.consensus.read(ReplicatedState::feature_level);
-    if level < FeatureLevel::JOINS {
-        let why = "machines can join once the upgrade of the cluster is finished: run `revoada upgrade finish`";
-        return Some(LeaderRefusal::new(ErrorKind::Conflict, why));
     }
     None
 }

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use revoada_core::FeatureLevel;
 use revoada_core::declaration::FaceKind;
 use revoada_core::error::ErrorKind;
 use revoada_core::machine::{ClusterCommand, ReplicatedState};
@@ -26,12 +25,7 @@ fn closed<R: Runtime>(driver: &RoleDriver<R>) -> Option<LeaderRefusal> {
                    each machine, without --uses";
         return Some(LeaderRefusal::new(ErrorKind::Unsupported, why));
     }
-    (driver.consensus.read(ReplicatedState::feature_level) < FeatureLevel::JOBS).then(unfinished_upgrade)
-}
-
-pub(crate) fn unfinished_upgrade() -> LeaderRefusal {
-    let why = "this needs a finished upgrade of the cluster: run `revoada upgrade finish`";
-    LeaderRefusal::new(ErrorKind::Conflict, why)
+    None
 }
 
 pub(crate) async fn commit<R: Runtime>(driver: &RoleDriver<R>, change: UntrustedChange) -> Result<(), LeaderRefusal> {
@@ -125,7 +119,7 @@ pub(crate) async fn admit<R: Runtime>(
     if let Some(refusal) = closed(driver) {
         return Err(denied(&refusal.why));
     }
-    let source = joiner.source.ok_or_else(|| denied(&unfinished_upgrade().why))?;
+    let source = joiner.source.ok_or_else(|| denied(&"the node that was asked did not report the address of this machine"))?;
     let now_ms = (driver.clock_ms)();
     permit.admits(source, now_ms).map_err(|refused| denied(&refused))?;
     if !joiner.is_reached {

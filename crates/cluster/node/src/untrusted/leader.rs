@@ -158,12 +158,11 @@ async fn grant<R: Runtime>(
 ) -> Result<GrantedRoleRequest, LeaderRefusal> {
     let UntrustedRecord { id: node, name, .. } = find(driver, node)?;
     let change = match role_request {
-        RoleRequest::MayDrain => None,
-        RoleRequest::Drain => Some(UntrustedChange::Drain { node, on: true }),
-        RoleRequest::Restore => Some(UntrustedChange::Drain { node, on: false }),
+        RoleRequest::Drain => UntrustedChange::Drain { node, on: true },
+        RoleRequest::Restore => UntrustedChange::Drain { node, on: false },
         RoleRequest::Remove => {
             let removal = removal(driver, "an operator removed it", user);
-            Some(UntrustedChange::Remove { node, removal })
+            UntrustedChange::Remove { node, removal }
         }
         RoleRequest::Promote | RoleRequest::Demote | RoleRequest::Quarantine => {
             let wanted = role_request.participle();
@@ -172,9 +171,7 @@ async fn grant<R: Runtime>(
             return Err(LeaderRefusal::new(ErrorKind::Conflict, why));
         }
     };
-    if let Some(change) = change {
-        commit(driver, change).await?;
-    }
+    commit(driver, change).await?;
     Ok(GrantedRoleRequest {
         node: name,
         index: None,

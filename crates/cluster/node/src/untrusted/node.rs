@@ -23,7 +23,7 @@ use super::standing::{NO_RECORD, StandingAnswer, StandingRequest, UntrustedMembe
 use crate::contacts::SeedSource;
 use crate::directory::{MemberContacts, MemberDirectory, StoredDirectory};
 use crate::file_warning::FileWarning;
-use crate::gate::hello_for_work;
+use crate::gate::{check_version, hello_for_work};
 
 /// Identity and files of an untrusted node.
 pub struct UntrustedOptions {
@@ -299,7 +299,7 @@ impl ConnectionGate for UntrustedNode {
     }
 
     fn admit_for_work(&self, peer: &NodeId, hello: &Hello) -> Option<Result<(), NodeRefusal>> {
-        let admitted = self.keeps(peer);
+        let admitted = self.keeps(peer).and_then(|()| check_version(&self.options.name, hello));
         if admitted.is_ok() {
             self.known.write().contacts.addresses.insert(*peer, hello.address);
         }

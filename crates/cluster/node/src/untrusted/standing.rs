@@ -31,7 +31,7 @@ pub(super) enum StandingRequest {
     /// Answer when the chain has another number of blocks, or the declaration or the standing of the node has changed.
     Wait {
         blocks: u64,
-        /// Index of the entry with the node's declaration; 0 for that of the cluster file. Older versions send none.
+        /// Index of the entry with the node's declaration; 0 for that of the cluster file.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         declared: Option<u64>,
     },

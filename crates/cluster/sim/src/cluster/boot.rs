@@ -184,6 +184,7 @@ impl SimCluster {
             programs: Arc::default(),
             bounds_history: true,
             room: None,
+            raises_level: true,
             check_declaration: Arc::new(move |next| {
                 let when = DeclarationRefusal::BeforeItsRestart;
                 let refused = cluster.refusals.applies(place, next.digest(), when, true);

@@ -25,7 +25,7 @@ pub(super) async fn upgrade(clients: &Clients, planned: &PlannedFault, goes_back
     let cluster = &clients.cluster;
     let _alone = cluster.upgrading.lock().await;
     let mut chance = SeededRng::of(cluster.seed, &format!("upgrade {}", planned.number));
-    let old = cluster.cluster_file.feature_level();
+    let old = FeatureLevel::OLDEST_SERVED;
     for place in cluster.members() {
         for level in [FeatureLevel::NEWEST, old] {
             let is_wanted = level != old || (goes_back && chance.permille(BACK_PERMILLE));

@@ -1,6 +1,7 @@
-//! Until an upgrade is finished, nothing is committed that an earlier version cannot read, and afterwards no node runs one.
+//! Nothing is committed below the oldest served feature level, and no node runs below the level of its cluster.
 
 use revoada_core::FeatureLevel;
+use revoada_core::keyspace::FIRST_REVISION;
 use revoada_core::machine::ReplicatedState;
 
 use super::Violation;
@@ -9,18 +10,15 @@ use crate::wire::MachineIndex;
 /// Checks the state of a node whose version supports this level.
 pub fn check(place: MachineIndex, supports: FeatureLevel, state: &ReplicatedState) -> Result<(), Violation> {
     let level = state.feature_level();
-    let too_new = |what: String| Err(Violation::of("levels", what));
+    let violation = |what: String| Err(Violation::of("levels", what));
     if level > supports {
-        return too_new(format!(
+        return violation(format!(
             "node-{place} supports feature level {supports}, and the cluster has {level}"
         ));
     }
-    if level < FeatureLevel::DECLARES && state.declared().is_some() {
-        return too_new(format!("the declaration has changed at feature level {level}"));
-    }
-    let leaves = state.roles().members().any(|record| record.leaving);
-    if level < FeatureLevel::JOINS && leaves {
-        return too_new(format!("a node is being removed at feature level {level}"));
+    let has_changed = !state.chain().is_empty() || state.keyspace().revision() > FIRST_REVISION;
+    if level < FeatureLevel::OLDEST_SERVED && has_changed {
+        return violation(format!("a command was committed at feature level {level}"));
     }
     Ok(())
 }

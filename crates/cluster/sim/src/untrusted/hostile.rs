@@ -138,7 +138,7 @@ impl HostileNode {
         Hello {
             cluster: self.token.cluster,
             name: name_of(victim),
-            version: "\x1b[2J".to_owned(),
+            version: "99.0.0-\x1b[2J".to_owned(),
             address,
             bootstrapped: true,
             term: position,

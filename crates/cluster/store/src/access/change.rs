@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use revoada_core::FeatureLevel;
 use revoada_core::access::{AccessChange, AccessEdit, AccessObject, AccessRefused, AccessRequest};
 use revoada_core::error::ErrorKind;
 use revoada_core::keyspace::{KeyRange, Txn, TxnOp, space};
@@ -131,12 +130,6 @@ impl AccessControl {
             return Err(StoreError::exhausted(format_args!(
                 "one request changes at most {ACCESS_EDITS_MAX} users, roles, bindings and tokens; send fewer at once"
             )));
-        }
-        if state.generation.objects == 0 && self.node().feature_level() < FeatureLevel::USERS {
-            return Err(StoreError::invalid(
-                "this cluster cannot have users until its upgrade is finished, because older nodes would ignore them: \
-                 run `revoada upgrade finish`; if that is done, send this command to a voter",
-            ));
         }
         if planned.revokes_operator.is_some() {
             caller.standing_in(state)?.require(&AccessRequest::EVERYTHING)?;

@@ -11,6 +11,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use revoada_core::Digest;
 use revoada_core::keyspace::{
     Compare, CompareRelation, CompareTarget, KeyRange, KeyspaceView, OpResult, Revision, Txn, TxnOp, space,
 };
@@ -18,7 +19,6 @@ use revoada_core::limits::{
     ACCESS_CONFIRMATION_MAX, ACCESS_CONFIRMATION_PAUSE, ACCESS_CONFIRMED_FOR, ACCESS_FETCH_PAUSE,
     ACCESS_FIRST_CONFIRMATION_MAX, ACCESS_IDLE_CONFIRMED_FOR, ACCESS_UNCONFIRMED_MAX,
 };
-use revoada_core::{Digest, FeatureLevel};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -38,9 +38,6 @@ pub trait AccessSurroundings: Send + Sync {
 
     /// Returns the digest of the operator's token, given the record of its last renewal; or the reason why there is none.
     fn operator_token(&self, renewed: Option<&[u8]>) -> Result<Digest, String>;
-
-    /// Returns the cluster's feature level, as far as this node has applied the log.
-    fn feature_level(&self) -> FeatureLevel;
 
     /// Stores the objects durably. Without them, a node that restarts without a majority would accept a revoked token.
     async fn remember(&self, write: AccessFileWrite) -> io::Result<()>;
@@ -301,7 +298,7 @@ impl AccessControl {
                 self.0.recheck_signal.send_replace(());
             }
             if state.generation != remembered.generation {
-                let write = journal.next_write(&remembered.records, &state.records, self.0.node.feature_level());
+                let write = journal.next_write(&remembered.records, &state.records);
                 if let Some(write) = write
                     && let Err(error) = self.0.node.remember(write).await
                 {

@@ -1,21 +1,16 @@
 //! The file in which a node keeps its copy of the users and roles.
 //!
 //! The file is a journal: its first frame has all records, and each later one has a change. So a change costs the same however
-//! many users there are. The file is written anew when the changes have outgrown the first frame. Version 0.7.0 reads only one
-//! CBOR value with all records, so that format stays in use until the upgrade is finished.
+//! many users there are. The file is written anew when the changes have outgrown the first frame.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use revoada_core::FeatureLevel;
 use revoada_core::keyspace::{KeyEntry, KeyVersion, Revision};
 use serde::{Deserialize, Serialize};
 
 use super::state::AccessRecords;
-
-/// The feature level from which no node goes back to a version that cannot read a journal.
-const JOURNALS: FeatureLevel = FeatureLevel::up_to(7);
-/// The first bytes of a journal. The older format begins with a CBOR map.
+/// The first bytes of a journal. A file without them is one CBOR map with all records, as old versions wrote it.
 const MAGIC: &[u8] = b"revoada access journal 1\n";
 /// The size up to which changes are appended to a journal whose first frame is smaller.
 const APPENDED_BYTES_MIN: usize = 64 << 10;
@@ -99,17 +94,8 @@ pub(super) struct AccessJournal {
 
 impl AccessJournal {
     /// Returns the write that takes the file from `before` to `after`. If that write fails, continue with a new journal.
-    pub fn next_write(
-        &mut self,
-        before: &AccessRecords,
-        after: &AccessRecords,
-        level: FeatureLevel,
-    ) -> Option<AccessFileWrite> {
+    pub fn next_write(&mut self, before: &AccessRecords, after: &AccessRecords) -> Option<AccessFileWrite> {
         let room_bytes = std::mem::take(&mut self.room_bytes);
-        if level < JOURNALS {
-            let whole = cbor4ii::serde::to_vec(Vec::new(), after).ok()?;
-            return Some(AccessFileWrite::Replace(whole));
-        }
         let change = RecordChanges::between(before, after).frame()?;
         if let Some(rest) = room_bytes.checked_sub(change.len()) {
             self.room_bytes = rest;
@@ -152,8 +138,8 @@ mod tests {
 
     impl WrittenFile {
         /// Returns the number of bytes that were written.
-        fn store(&mut self, records: AccessRecords, level: FeatureLevel) -> usize {
-            let written = match self.journal.next_write(&self.records, &records, level).unwrap() {
+        fn store(&mut self, records: AccessRecords) -> usize {
+            let written = match self.journal.next_write(&self.records, &records).unwrap() {
                 AccessFileWrite::Append(bytes) => bytes,
                 AccessFileWrite::Replace(bytes) => {
                     self.bytes.clear();
@@ -169,9 +155,9 @@ mod tests {
     #[test]
     fn a_change_writes_only_itself_and_the_file_stays_in_proportion() {
         let mut file = WrittenFile::default();
-        let whole = file.store(records(0..400), JOURNALS);
+        let whole = file.store(records(0..400));
         // Each change adds one user and removes one.
-        let costs = (1..=400).map(|first| file.store(records(first..first + 400), JOURNALS));
+        let costs = (1..=400).map(|first| file.store(records(first..first + 400)));
         let large: Vec<usize> = costs.filter(|bytes| *bytes > 400).collect();
         assert_eq!(large.len(), 1, "{large:?}");
         assert!(file.bytes.len() <= 2 * whole);
@@ -182,8 +168,8 @@ mod tests {
     #[test]
     fn a_change_that_a_crash_has_damaged_leaves_the_state_before_it() {
         let mut file = WrittenFile::default();
-        let first = file.store(records(0..2), JOURNALS);
-        file.store(records(1..3), JOURNALS);
+        let first = file.store(records(0..2));
+        file.store(records(1..3));
         for end in first..file.bytes.len() {
             let mut zeroed = file.bytes.clone();
             zeroed[end..].fill(0);
@@ -195,15 +181,8 @@ mod tests {
     }
 
     #[test]
-    fn the_format_of_0_7_0_is_written_until_the_upgrade_is_finished_and_read_afterwards() {
-        let mut file = WrittenFile::default();
-        for end in [1, 2] {
-            file.store(records(0..end), FeatureLevel::CONTENT);
-            let as_before: AccessRecords = cbor4ii::serde::from_slice(&file.bytes).unwrap();
-            assert_eq!(as_before.entries, records(0..end).entries);
-            assert_eq!(read(&file.bytes).unwrap().entries, as_before.entries);
-        }
-        file.store(records(0..3), JOURNALS);
-        assert_eq!(read(&file.bytes).unwrap().entries, records(0..3).entries);
+    fn a_file_with_a_single_value_is_read() {
+        let file = cbor4ii::serde::to_vec(Vec::new(), &records(0..2)).unwrap();
+        assert_eq!(read(&file).unwrap().entries, records(0..2).entries);
     }
 }

@@ -6,7 +6,6 @@
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
-use revoada_core::FeatureLevel;
 use revoada_core::access::{AccessKind, OPERATOR};
 use revoada_core::error::ErrorKind;
 use revoada_core::keyspace::{KeyRange, Revision, Txn, TxnOp, space};
@@ -73,22 +72,6 @@ impl AccessControl {
         self.recording().log.get()?.upgrade()
     }
 
-    /// Returns a caller as `log` may name it. An older version opens the full log, and would refuse address and API.
-    pub(crate) fn audit_actor(
-        &self,
-        log: &AuditLog,
-        who: &Arc<str>,
-        address: Option<&Arc<str>>,
-        api: CallerApi,
-    ) -> AuditActor {
-        let mut actor = AuditActor::shared(who);
-        // A node that does not replicate learns of the level only by the users.
-        if !log.is_full() || self.node().feature_level() >= FeatureLevel::USERS || self.at_hand().has_users() {
-            (actor.address, actor.api) = (address.cloned(), Some(api));
-        }
-        actor
-    }
-
     /// Returns true if a node that does not replicate finds that the cluster has users: requests on its control socket
     /// need no permission, so nothing else would reveal it. It asks at most once in [`ACCESS_CONFIRMED_FOR`].
     pub(crate) async fn finds_users(&self) -> bool {
@@ -111,7 +94,7 @@ impl AccessControl {
             Credential::SshKey(key) => format!("SshKey {key}"),
             Credential::Certificate(name) => format!("Certificate {name}"),
         });
-        let actor = self.audit_actor(&log, &UNKNOWN_USER.into(), Some(address), api);
+        let actor = AuditActor::calling(&UNKNOWN_USER.into(), Some(address), api);
         log.offer_refusal(actor.did("login", reference, ErrorKind::Unauthenticated.name()));
     }
 
@@ -126,7 +109,7 @@ impl AccessControl {
             let (revision, result) = self.keyspace().txn(txn).await?;
             return Ok(result.succeeded.then_some(revision));
         };
-        let actor = self.audit_actor(&log, caller.user(), Some(caller.address()), caller.api());
+        let actor = AuditActor::calling(caller.user(), Some(caller.address()), caller.api());
         let writes: Vec<_> = txn.then.iter().filter_map(|op| RecordedWrite::of(op, state)).collect();
         let begun = ["apply", "delete"].map(|verb| {
             let writes = writes.iter().filter(|write| write.verb == verb);

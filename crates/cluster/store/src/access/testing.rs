@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use async_trait::async_trait;
+use revoada_core::Digest;
 use revoada_core::access::{AccessKind, AccessObject, AccessSubject, BindingSpec, TokenSpec, UserSpec, token_digest};
-use revoada_core::{Digest, FeatureLevel};
 
 use super::{
     AccessControl, AccessFileWrite, AccessSurroundings, AccessWrite, AuthenticatedCaller, CallerApi, CallerBackends,
@@ -49,10 +49,6 @@ impl AccessSurroundings for TestNode {
             None => Ok(token_digest(OPERATOR_TOKEN)),
             Some(_) => Err("the operator's token was revoked".to_owned()),
         }
-    }
-
-    fn feature_level(&self) -> FeatureLevel {
-        FeatureLevel::NEWEST
     }
 
     async fn remember(&self, _: AccessFileWrite) -> io::Result<()> {

@@ -10,7 +10,7 @@ pub const HTTPS_ROTATE_PATH: &str = "/v1/certs/rotate";
 /// The certificates of the HTTPS API.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HttpsStatus {
-    /// The cluster's CA; none below feature level 4, or if no node serves HTTPS.
+    /// The cluster's CA; none if no node serves HTTPS.
     pub ca: Option<HttpsAuthorityStatus>,
     /// The nodes that serve HTTPS, by name.
     pub nodes: Vec<HttpsNodeStatus>,

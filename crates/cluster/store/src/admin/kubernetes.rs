@@ -11,7 +11,7 @@ pub const USER_KUBECONFIG_PATH: &str = "/v1/kubernetes/user-kubeconfig";
 /// Path at which such a kubeconfig is checked, by its `tls-server-name` as the parameter `name`. The answer is a
 /// [`CertsStatus`], or `conflict` if the credential behind it was removed.
 pub const KUBECONFIG_CREDENTIAL_PATH: &str = "/v1/kubernetes/credential";
-/// Path of the nodes: `NODE/empty` below it evicts the Pods of a node, and `NODE/open` makes it schedulable again.
+/// Path of the nodes: `NODE/open` below it makes a drained node schedulable again.
 pub const KUBERNETES_NODES_PATH: &str = "/v1/kubernetes/nodes";
 /// Path at which the CAs are listed (`GET`) and rotated (`POST`).
 pub const CERTS_PATH: &str = "/v1/kubernetes/certs";
@@ -97,7 +97,7 @@ impl CertsChange {
     /// The next step in its second half. Commands recognize it by its first two words.
     pub const FORMER_DISTRUSTED: &str = "the former CAs are no longer trusted";
 
-    /// Returns true in the second half of a rotation. Older nodes end the sentence differently.
+    /// Returns true in the second half of a rotation.
     pub fn is_signed_by_next(&self) -> bool {
         self.next.starts_with("the former")
     }

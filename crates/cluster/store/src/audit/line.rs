@@ -23,8 +23,7 @@ pub struct AuditLine {
     pub time_ms: u64,
     /// The caller.
     pub who: String,
-    /// The caller's IP address and port, or its uid; none for the node itself. Versions before 0.5.0 refuse this field and
-    /// the next, so `audit.log` has them from feature level 4 on.
+    /// The caller's IP address and port, or its uid; none for the node itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
     /// The name of the caller's [API](crate::access::CallerApi).

@@ -5,8 +5,8 @@
 //! refused. That log deletes its oldest files, and its failure stops no request. In both, BLAKE3 chains the lines, so that
 //! a changed, missing or moved line shows.
 //!
-//! Rejected: one file for both. Rotation would delete the lines of the full log once it is turned off, and a version
-//! before 0.5.0 would refuse the file. Also rejected: lines in the Raft log, which cannot record anything without a majority.
+//! Rejected: one file for both. Rotation would delete the lines of the full log once it is turned off. Also
+//! rejected: lines in the Raft log, which cannot record anything without a majority.
 
 mod backend;
 mod file;

@@ -37,6 +37,15 @@ impl AuditActor {
         }
     }
 
+    /// Makes the actor of a request, which came from `address` through `api`.
+    pub fn calling(who: &Arc<str>, address: Option<&Arc<str>>, api: CallerApi) -> Self {
+        Self {
+            address: address.cloned(),
+            api: Some(api),
+            ..Self::shared(who)
+        }
+    }
+
     /// Makes the record of an operation.
     pub fn did(&self, verb: &'static str, reference: Option<String>, outcome: &'static str) -> AuditRecord {
         AuditRecord {

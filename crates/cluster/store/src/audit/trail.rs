@@ -29,8 +29,8 @@ impl AuditTrail {
     }
 
     fn of(&self, caller: &AuthenticatedCaller) -> Option<(&AuditLog, AuditActor)> {
-        let (log, access) = self.0.as_ref()?;
-        let actor = access.audit_actor(log, caller.user(), Some(caller.address()), caller.api());
+        let (log, _) = self.0.as_ref()?;
+        let actor = AuditActor::calling(caller.user(), Some(caller.address()), caller.api());
         Some((log, actor))
     }
 
@@ -118,7 +118,7 @@ impl AuditTrail {
     /// something or to enter a Pod.
     pub fn record_decision(&self, user: &str, request: &AccessRequest<'_>, allowed: bool) {
         let enters = matches!(request.resource, "pods/exec" | "pods/attach" | "pods/portforward");
-        let Some((log, access)) = self.0.as_ref().filter(|_| !allowed || enters || !request.verb.reads()) else {
+        let Some((log, _)) = self.0.as_ref().filter(|_| !allowed || enters || !request.verb.reads()) else {
             return;
         };
         let mut reference = request.resource.to_owned();
@@ -135,7 +135,7 @@ impl AuditTrail {
             AccessVerb::Other => "other",
             verb => verb.name(),
         };
-        let actor = access.audit_actor(log, &user.into(), None, CallerApi::Kubernetes);
+        let actor = AuditActor::calling(&user.into(), None, CallerApi::Kubernetes);
         match allowed {
             true => log.offer(vec![actor.did(verb, Some(reference), "allowed")]),
             false => log.offer_refusal(actor.did(verb, Some(reference), ErrorKind::Denied.name())),

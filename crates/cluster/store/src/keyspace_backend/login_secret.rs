@@ -1,8 +1,7 @@
 //! The secret that signs logins of etcd users, in the record of those users.
 //!
 //! Its holder can log in as any user, so no snapshot contains the secret in use, and a restore never takes one from a
-//! file. The record is opaque here except for this field; the etcd API owns the rest. Rejected: a key of its own for
-//! the secret. Nodes of 0.1.0 look for it in the record.
+//! file. The record is opaque here except for this field; the etcd API owns the rest.
 
 use cbor4ii::core::Value;
 use cbor4ii::core::dec::Decode;

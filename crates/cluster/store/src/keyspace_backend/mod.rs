@@ -117,12 +117,8 @@ impl<K: Keyspace + ?Sized> KeyspaceBackend<K> {
 
     /// Executes a transaction that writes or deletes one resource.
     async fn write(&self, txn: Txn) -> Result<TxnOutcome, KeyspaceError> {
-        match self
-            .author
-            .as_ref()
-            .and_then(|author| Some((&author.log, author.now()?)))
-        {
-            Some((log, by)) => log.txn(txn, by).await,
+        match &self.author {
+            Some(author) => author.log.txn(txn, author.now()).await,
             None => self.keyspace.txn(txn).await.map(TxnOutcome::from),
         }
     }

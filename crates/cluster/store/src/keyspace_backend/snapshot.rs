@@ -72,7 +72,7 @@ pub fn write_snapshot<'a>(
             writer
                 .section(section::SPACES, &spaces::encode(&spaces)?)
                 .map_err(unwritten)?;
-            let mut parts = spaces::SnapshotKeyParts::of(view, spaces, extras.login_secret);
+            let mut parts = spaces::SnapshotKeyParts::of(view, spaces);
             let mut number = 0;
             while let Some(part) = parts.next_part()? {
                 let name = format!("{}{number}", section::KEYS);

@@ -27,7 +27,6 @@ use revoada_core::resource::RESOURCE_PREFIX;
 
 use super::login_secret;
 use crate::error::StoreError;
-use crate::keyspace::LoginSecret;
 use crate::limits::SCAN_ENTRIES_MAX;
 
 /// Encodes the prefixes as a section.
@@ -70,18 +69,15 @@ pub(super) fn decode_leases(section: &[u8]) -> Result<Vec<SnapshotLease>, StoreE
 pub(super) struct SnapshotKeyParts<'a> {
     view: &'a KeyspaceView,
     spaces: Vec<Bytes>,
-    /// Replacement for the secret that signs logins; none leaves the secret out.
-    login_secret: Option<LoginSecret>,
     after: Option<Bytes>,
 }
 
 impl<'a> SnapshotKeyParts<'a> {
-    pub(super) fn of(view: &'a KeyspaceView, mut spaces: Vec<Bytes>, login_secret: Option<LoginSecret>) -> Self {
+    pub(super) fn of(view: &'a KeyspaceView, mut spaces: Vec<Bytes>) -> Self {
         spaces.sort_by(|a, b| b.cmp(a));
         Self {
             view,
             spaces,
-            login_secret,
             after: None,
         }
     }
@@ -100,7 +96,7 @@ impl<'a> SnapshotKeyParts<'a> {
                 put_sized(&mut part, &entry.key);
                 part.put_u64_le(entry.version.lease);
                 if entry.key == space::ETCD_USERS {
-                    let users = login_secret::replace(&entry.version.value, self.login_secret.as_ref())?;
+                    let users = login_secret::replace(&entry.version.value, None)?;
                     put_sized(&mut part, &users);
                 } else {
                     put_sized(&mut part, &entry.version.value);

@@ -74,7 +74,7 @@ impl ReportingBackend {
     }
 
     async fn report(&self, reference: &ResourceRef, mark: VersionMark, before: Option<ResourceBefore>) {
-        let (Some(key), Some(by)) = (self.home.key(reference), self.author.now()) else {
+        let Some(key) = self.home.key(reference) else {
             return;
         };
         let is_replaced =
@@ -82,7 +82,7 @@ impl ReportingBackend {
         let change = ReportedChange {
             key,
             mark,
-            by,
+            by: self.author.now(),
             replaced: before.filter(is_replaced).map(|before| before.version),
         };
         if let Err(error) = self.author.log.report(change).await {
@@ -136,7 +136,7 @@ impl StoreBackend for ReportingBackend {
     }
 
     async fn apply(&self, request: ApplyRequest) -> Result<Vec<ApplyResult>, StoreError> {
-        if request.dry_run || !self.author.log.records() {
+        if request.dry_run {
             return self.inner.apply(request).await;
         }
         let before = self.read_all_before(&request).await;
@@ -166,9 +166,6 @@ impl StoreBackend for ReportingBackend {
     }
 
     async fn delete(&self, reference: &ResourceRef, if_revision: Option<u64>) -> Result<DeleteResult, StoreError> {
-        if !self.author.log.records() {
-            return self.inner.delete(reference, if_revision).await;
-        }
         let before = timeout(VERSION_REPORT_DURATION_MAX, self.read_before(reference)).await;
         let before = before.ok().flatten();
         let deleted = self.inner.delete(reference, if_revision).await?;

@@ -132,7 +132,7 @@ impl PageAction {
         match self {
             Self::Node(RoleRequest::Promote, _) => ("Promote", "Makes it a voter; another voter steps down for it."),
             Self::Node(RoleRequest::Demote, _) => ("Demote", "Makes it a worker; another node replaces it as a voter."),
-            Self::Node(RoleRequest::Drain | RoleRequest::MayDrain, _) => (
+            Self::Node(RoleRequest::Drain, _) => (
                 "Drain",
                 "Moves its workloads to other nodes and keeps it from being a voter.",
             ),

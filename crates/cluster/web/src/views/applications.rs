@@ -8,7 +8,6 @@ use axum::http::Method;
 use revoada_client::job_reports::{JobReport, JobState};
 use revoada_client::{Failure, PathBuilder};
 use revoada_core::declaration::FaceKind;
-use revoada_core::error::ErrorKind;
 use serde::de::DeserializeOwned;
 
 use crate::calls::{nomad_path, parse};
@@ -32,7 +31,7 @@ pub async fn read_nomad<T: DeserializeOwned + Send + 'static>(
     visit: &PageVisit,
     path: PathBuilder,
 ) -> Result<T, Failure> {
-    parse(visit.read_or_stale(path).await.map_err(of_older_leader)?.into_body()).await
+    parse(visit.read_or_stale(path).await?.into_body()).await
 }
 
 /// Reads something that is not the main subject of its view, and so gets less time and no confirmation by a quorum.
@@ -42,16 +41,7 @@ pub async fn read_aside<T: DeserializeOwned + Send + 'static>(
 ) -> Result<T, Failure> {
     let path = path.flag("stale", true).build();
     let answer = visit.request.calls.send(Method::GET, &path, SIDE_READ_WITHIN).await;
-    parse(answer.map_err(of_older_leader)?.into_body()).await
-}
-
-/// Explains the answer of a leader that lacks a route.
-fn of_older_leader(failure: Failure) -> Failure {
-    let why = "the leader runs an older version: this view works when the leader is upgraded too";
-    match failure.kind == ErrorKind::NotFound && failure.message == "404 page not found" {
-        true => Failure::new(ErrorKind::Unavailable, why),
-        false => failure,
-    }
+    parse(answer?.into_body()).await
 }
 
 /// Reads the applications that the visitor may see, those with problems first; none if the cluster runs no jobs.

@@ -40,13 +40,12 @@ fn every_option_survives_each_format() {
 }
 
 #[test]
-fn empty_options_change_neither_the_digest_nor_the_needed_level() {
+fn empty_options_do_not_change_the_digest() {
     let empty = declared("managedPrograms: false, services: {}, metrics: {}, kubelet: {}, dns: {hosts: {}}");
     assert_eq!(empty, declared(""));
-    assert!(!empty.face().spec.has_kubernetes_options());
     assert!(!empty.face().spec.kubernetes_options().services.has_volumes());
     for fields in ["services: {ingress: false}", "flags: {kubelet: {}}"] {
-        assert!(declared(fields).face().spec.has_kubernetes_options(), "{fields}");
+        assert_ne!(declared(fields), empty, "{fields}");
     }
 }
 

@@ -95,37 +95,6 @@ pub(crate) fn read(
     }
 }
 
-/// Returns a document with the labels of its resource block in quotes, without which older versions do not read it;
-/// none if nothing has to change.
-pub(crate) fn with_quoted_labels(text: &str) -> Option<String> {
-    let mut reader = HclReader {
-        meter: DocumentMeter::unlimited(),
-        text,
-        bytes: text.as_bytes(),
-        at: 0,
-    };
-    reader.blank();
-    let is_block = reader.identifier().ok()? == BLOCK;
-    reader.space();
-    if !is_block || matches!(reader.peek(), None | Some(b'=' | b'{')) {
-        return None;
-    }
-    let mut quoted = String::new();
-    let mut end = 0;
-    for _ in 0..2 {
-        reader.space();
-        let start = reader.at;
-        if reader.peek() == Some(b'"') {
-            reader.string().ok()?;
-        } else {
-            let label = reader.identifier().ok()?;
-            quoted += &format!("{}\"{label}\"", &text[end..start]);
-            end = reader.at;
-        }
-    }
-    (end > 0).then(|| quoted + &text[end..])
-}
-
 /// Returns the object of a file's or block's attributes, or the one in their single attribute `document`.
 fn whole(mut attributes: Map<String, Value>) -> Result<Value, ManifestFault> {
     if attributes.len() == 1

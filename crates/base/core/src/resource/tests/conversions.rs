@@ -358,11 +358,12 @@ fn several_resources_in_one_hcl_file_keep_their_own_bytes() {
 }
 
 #[test]
-fn labels_without_quotes_are_stored_with_them() {
+fn labels_need_no_quotes() {
     let text = "# one\nresource ConfigMap /* a */ a {\n}\nresource ConfigMap \"b c\" {}\n";
     let found = parse_documents(text.as_bytes(), None, "bare.hcl").unwrap();
-    assert_eq!(found[0].document, "resource \"ConfigMap\" /* a */ \"a\" {\n}");
-    assert_eq!(found[1].document, "resource \"ConfigMap\" \"b c\" {}");
+    assert_eq!(found[0].document, "resource ConfigMap /* a */ a {\n}");
+    assert_eq!([&found[0].reference.name, &found[1].reference.name], ["a", "b c"]);
+    assert_eq!(parse(found[0].document.clone(), ResourceFormat::Hcl), found[0]);
 }
 
 #[test]

@@ -16,6 +16,7 @@ use bytes::Bytes;
 use openraft::vote::RaftLeaderId;
 use parking_lot::Mutex;
 use revoada_attest::{Digest, NodeKey};
+use revoada_core::FeatureLevel;
 use revoada_core::cluster_file::InitialMember;
 use revoada_core::declaration::{ClusterDeclaration, prescribed_for};
 use revoada_core::keyspace::{KeyspaceOperation, OperationAnswer, Txn, TxnOp};
@@ -219,9 +220,9 @@ impl Running {
 
 impl Nodes {
     fn new(nodes: u8) -> Self {
-        let cluster_file = cluster_file_named("homelab", nodes);
+        let cluster_file = Arc::unwrap_or_clone(cluster_file_named("homelab", nodes));
         Self {
-            cluster_file,
+            cluster_file: Arc::new(cluster_file.at_level(FeatureLevel::NEWEST)),
             book: Arc::default(),
             folder: tempfile::tempdir().unwrap(),
         }

@@ -126,7 +126,10 @@ fn a_checkpoint_file_is_pinned() {
         .write(meta.clone(), ReplicatedState::new(&cluster_file()));
     let written = fs::read(file.unwrap().path()).unwrap();
     compare_pinned("checkpoint.txt", |file| {
-        let stored = file.written("file", &written);
+        // The case has format 1, which differs only in that number, and so in the digest at the end.
+        let stored = file.stored("file", || written.clone());
+        assert_eq!(written[..12], *b"RVCHKPNT\x02\0\0\0");
+        assert_eq!(written[12..written.len() - 32], stored[12..stored.len() - 32]);
         let folder = tempfile::tempdir().unwrap();
         fs::write(folder.path().join("00000000000000000002.checkpoint"), stored).unwrap();
         let found = open(folder.path()).loaded.unwrap();

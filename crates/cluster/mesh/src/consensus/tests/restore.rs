@@ -1,7 +1,6 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use revoada_core::FeatureLevel;
 use revoada_core::keyspace::{NO_LEASE, space};
 use revoada_store::{Keyspace as _, StoreBackend as _};
 
@@ -59,27 +58,21 @@ async fn a_restore_makes_a_new_secret_for_logins_and_no_snapshot_holds_the_one_i
         .await
         .unwrap();
     let record = || node.read(|state| state.keyspace().get(space::ETCD_USERS).unwrap().value.clone());
-    for level in [FeatureLevel::FIRST, FeatureLevel::NEWEST] {
-        let raised = node.consensus.propose(ClusterCommand::RaiseLevel(level)).await;
-        raised.unwrap().unwrap();
-        let before = record();
-        let mut snapshot = Vec::new();
-        backend.snapshot(&mut snapshot).await.unwrap();
-        let has = |text: &[u8]| snapshot.windows(text.len()).any(|window| window == text);
-        assert!(!has(secret(&before)));
-        // Programs of the first level refuse a record without a secret.
-        assert_eq!(has(b"secret"), level == FeatureLevel::FIRST);
-        backend.restore(&mut &snapshot[..]).await.unwrap();
-        let after = record();
-        // Other nodes get it in checkpoints, so that they know the logins.
-        let mut checkpoint = Vec::new();
-        node.read(ReplicatedState::clone)
-            .write_checkpoint(&mut checkpoint)
-            .unwrap();
-        assert!(checkpoint.windows(after.len()).any(|window| window == after));
-        assert_ne!(after, before);
-        assert!(!snapshot.windows(32).any(|window| window == secret(&after)));
-    }
+    let before = record();
+    let mut snapshot = Vec::new();
+    backend.snapshot(&mut snapshot).await.unwrap();
+    let has = |text: &[u8]| snapshot.windows(text.len()).any(|window| window == text);
+    assert!(!has(secret(&before)) && !has(b"secret"));
+    backend.restore(&mut &snapshot[..]).await.unwrap();
+    let after = record();
+    // Other nodes get it in checkpoints, so that they know the logins.
+    let mut checkpoint = Vec::new();
+    node.read(ReplicatedState::clone)
+        .write_checkpoint(&mut checkpoint)
+        .unwrap();
+    assert!(checkpoint.windows(after.len()).any(|window| window == after));
+    assert_ne!(after, before);
+    assert!(!has(secret(&after)));
     node.stop().await;
 }
 

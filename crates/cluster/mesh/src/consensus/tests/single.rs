@@ -1,7 +1,6 @@
 use std::time::Instant;
 
 use openraft::storage::RaftLogStorage as _;
-use revoada_core::FeatureLevel;
 
 use super::*;
 use crate::consensus::retry::LeaderBackoff;
@@ -94,13 +93,6 @@ async fn the_largest_request_is_read_again_from_the_log_and_from_a_checkpoint() 
     let nodes = Nodes::new(3);
     let node = alone(&nodes).await;
     let largest = vec![7; limits::REQUEST_BYTES_MAX];
-    let refused = node.propose(put("key", &largest)).await.unwrap_err();
-    assert!(
-        matches!(refused, ProposeError::TooLarge { .. }),
-        "nodes of the first level could not read it: {refused:?}"
-    );
-    let raise = ClusterCommand::RaiseLevel(FeatureLevel::NEWEST);
-    node.propose(raise).await.unwrap().unwrap();
     node.put("key", &largest).await;
     node.stop().await;
     let node = nodes.start(1).await;
@@ -109,6 +101,21 @@ async fn the_largest_request_is_read_again_from_the_log_and_from_a_checkpoint() 
     node.stop().await;
     let node = nodes.start(1).await;
     assert!(node.newest_value("key").await.unwrap() == largest);
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn the_leader_of_an_old_cluster_appends_a_command_only_after_it_has_raised_the_level() {
+    let mut nodes = Nodes::new(3);
+    nodes.cluster_file = cluster_file();
+    let node = alone(&nodes).await;
+    assert_eq!(node.read(ReplicatedState::feature_level), FeatureLevel::FIRST);
+    assert_eq!(node.feature_level(), FeatureLevel::OLDEST_SERVED);
+    // The state machine would refuse it at the first level.
+    let long = vec![7; limits::FIRST_LEVEL_VALUE_BYTES_MAX + 1];
+    let (revision, ()) = futures::join!(node.put("key", &long), node.raise_to_oldest_served());
+    assert_eq!(revision, FIRST);
+    assert_eq!(node.read(ReplicatedState::feature_level), FeatureLevel::OLDEST_SERVED);
     node.stop().await;
 }
 

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use revoada_core::FeatureLevel;
 use revoada_core::access::{AccessDocuments, AccessObject, AccessPolicy, AccessRefused, AccessRequest, AccessSubject};
 use revoada_core::keyspace::{KeyRange, Txn, TxnOp, space};
 use revoada_core::limits::{ACCESS_BYTES_MAX, ACCESS_CHANGE_ATTEMPTS_MAX, ACCESS_OBJECTS_MAX, TXN_OPS_MAX};
@@ -99,11 +98,6 @@ impl AccessControl {
         policy: &AccessPolicy,
     ) -> Result<Txn, StoreError> {
         caller.standing_in(state)?.require(&AccessRequest::EVERYTHING)?;
-        if state.generation.objects == 0 && self.node().feature_level() < FeatureLevel::USERS {
-            return Err(StoreError::invalid(
-                "this cluster cannot have users until its upgrade is finished: run `revoada upgrade finish`",
-            ));
-        }
         let may_lock_out = caller.subject() == AccessSubject::Root || self.operator_token(state).is_ok();
         if !may_lock_out && !policy.has_administrator(self.node().now_ms()) {
             return Err(StoreError::denied(AccessRefused::LastAdministrator));

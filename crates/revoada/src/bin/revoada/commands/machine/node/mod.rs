@@ -123,6 +123,9 @@ const fn remedy(error: &node::BootError) -> &'static str {
 }
 
 async fn serve(config: NodeConfig, launcher: &NodeLauncher) -> CommandOutcome {
+    if node::program_upgrade::fails_trial_at_once(&config.folder).await {
+        return launcher.finish(false);
+    }
     if launcher.is_child() {
         node::declare_planned_start();
     }
