@@ -19,7 +19,7 @@ use crate::mirror_questions::ask;
 use crate::nodes::node_named;
 use crate::permission::{NomadPermission, VOLUMES};
 use crate::refusal::NomadRefusal;
-use crate::volumes::{audited, state_with_volumes};
+use crate::volumes::audited;
 
 async fn execute(call: &NomadCall, command: MirrorCommand) -> NomadAnswer {
     let command = WorkCommand::Volume(VolumeCommand::Mirror(command));
@@ -31,7 +31,6 @@ pub(crate) async fn grow(call: &mut NomadCall, name: &str) -> NomadAnswer {
     let volume = call.key_to_change(name)?;
     let needed = NomadPermission::on_volume(AccessVerb::Update, VOLUMES, &volume);
     call.authorize(audited("grow", &volume), needed).await?;
-    state_with_volumes(call).await?;
     let size_bytes = call.query.number("size")?;
     let size_bytes = size_bytes.ok_or_else(|| NomadRefusal::bad_request("the parameter `size` is missing"))?;
     execute(call, MirrorCommand::Grow { volume, size_bytes }).await
@@ -44,7 +43,7 @@ pub(crate) async fn place(call: &mut NomadCall, name: &str) -> NomadAnswer {
     let change = AuditedChange::of_cluster("move", &format!("Volume {}/{name} to {to}", volume.namespace));
     let needed = NomadPermission::on_volume(AccessVerb::Update, VOLUMES, &volume);
     call.authorize(change, needed).await?;
-    let state = state_with_volumes(call).await?;
+    let state = call.newest().await?;
     let node = Arc::clone(node_named(&state, &to)?);
     let (of_engine, of_images) = tokio::join!(
         crate::machine_checks::confirm_destination(call, &node),
@@ -111,7 +110,7 @@ pub(crate) async fn accept_loss(call: &mut NomadCall, name: &str) -> NomadAnswer
     let volume = call.key_to_change(name)?;
     let needed = NomadPermission::on_volume(AccessVerb::Delete, VOLUMES, &volume);
     call.authorize(audited("accept-loss", &volume), needed).await?;
-    let state = state_with_volumes(call).await?;
+    let state = call.newest().await?;
     let from = call
         .query
         .get("from")
@@ -125,7 +124,7 @@ pub(crate) async fn accept_loss(call: &mut NomadCall, name: &str) -> NomadAnswer
 pub(crate) async fn accept_removal(call: &mut NomadCall, node: &str) -> NomadAnswer {
     let change = AuditedChange::of_cluster("accept-loss", &format!("Node {node}"));
     call.authorize(change, NomadPermission::everything()).await?;
-    let node = node_named(&*state_with_volumes(call).await?, node)?.id;
+    let node = node_named(&*call.newest().await?, node)?.id;
     execute(call, MirrorCommand::AcceptRemoval(node)).await
 }
 

@@ -21,7 +21,7 @@ pub(crate) async fn summary(call: &mut NomadCall) -> NomadAnswer {
             named.as_ref().is_none_or(|named| named == namespace)
                 && NomadPermission::list_jobs(namespace).is_granted(&standing)
         };
-        let why = "containers get addresses only after `revoada upgrade finish`";
+        let why = "this cluster gives containers no addresses, because it serves the Kubernetes API";
         (state.network_summary(&is_shown)).ok_or_else(|| NomadRefusal::unsupported(why))
     };
     let summary = call.server.offload(Box::new(summarize)).await?;

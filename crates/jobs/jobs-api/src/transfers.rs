@@ -21,7 +21,7 @@ use crate::permission::{NomadPermission, VOLUME_CONTENT, VOLUMES};
 use crate::refusal::{JSON, NomadRefusal, response_of};
 use crate::streams::{permission_lost, until_lost};
 use crate::transfer_runner::{TransferError, ask_about};
-use crate::volumes::{audited, state_with_volumes};
+use crate::volumes::audited;
 
 /// Returns the permission to begin, follow and cancel a transfer.
 fn permission_for(is_import: bool, volume: &NamespacedName) -> NomadPermission {
@@ -55,7 +55,7 @@ pub(crate) async fn export(call: &mut NomadCall, name: &str) -> NomadAnswer {
     let volume = call.key_to_change(name)?;
     let needed = NomadPermission::on_volume(AccessVerb::Get, VOLUME_CONTENT, &volume);
     call.authorize(audited("export", &volume), needed.clone()).await?;
-    let state = state_with_volumes(call).await?;
+    let state = call.newest().await?;
     let record = state.find_volume(&volume.namespace, name, call.query.get("node"))?;
     let copy = EngineCopy {
         node: record.key.node,
@@ -84,7 +84,7 @@ pub(crate) async fn import(call: &mut NomadCall, name: &str) -> NomadAnswer {
     let volume = call.key_to_change(name)?;
     let needed = permission_for(true, &volume);
     call.authorize(audited("import", &volume), needed).await?;
-    let state = state_with_volumes(call).await?;
+    let state = call.newest().await?;
     let named_node = call.query.get("node");
     let key = match state.find_volume(&volume.namespace, name, named_node) {
         Err(WorkRefused::NotFound(_)) => VolumeKey {
@@ -112,7 +112,7 @@ pub(crate) async fn relocate(call: &mut NomadCall, name: &str) -> NomadAnswer {
     let to = call.query.get("to").unwrap_or_default().to_owned();
     let change = AuditedChange::of_cluster("move", &format!("Volume {}/{name} to {to}", volume.namespace));
     call.authorize(change, permission_for(false, &volume)).await?;
-    let state = state_with_volumes(call).await?;
+    let state = call.newest().await?;
     let node = node_named(&state, &to)?;
     if !node.trusted {
         let needed = NomadPermission::on_volume(AccessVerb::Get, VOLUME_CONTENT, &volume);

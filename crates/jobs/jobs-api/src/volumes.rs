@@ -24,22 +24,13 @@ pub(crate) fn audited(verb: &'static str, volume: &NamespacedName) -> AuditedCha
     AuditedChange::of_cluster(verb, &format!("Volume {}/{}", volume.namespace, volume.name))
 }
 
-/// Returns the newest state, if that has records of volumes.
-pub(crate) async fn state_with_volumes(call: &NomadCall) -> Result<Arc<WorkState>, NomadRefusal> {
-    let state = call.newest().await?;
-    let text = "the cluster keeps records of volumes only after `revoada upgrade finish`";
-    Some(state)
-        .filter(|state| state.records_volumes())
-        .ok_or_else(|| NomadRefusal::unsupported(text))
-}
-
 /// Lists the volumes of a namespace, or of all that the caller may list.
 pub(crate) async fn list(call: &mut NomadCall) -> NomadAnswer {
     let in_namespace =
         |namespace: &str| NomadPermission::on_volume(AccessVerb::List, VOLUMES, &NamespacedName::new(namespace, ""));
     let named = Some(call.query.namespace()).filter(|namespace| *namespace != ALL_NAMESPACES);
     let standing = call.require_all(named.map(in_namespace).as_slice()).await?;
-    let state = state_with_volumes(call).await?;
+    let state = call.newest().await?;
     let listed = state.all::<VolumeRecord>().filter(|volume| {
         call.query.covers(&volume.key.namespace) && in_namespace(&volume.key.namespace).is_granted(&standing)
     });
@@ -51,7 +42,7 @@ pub(crate) async fn inspect(call: &mut NomadCall, name: &str) -> NomadAnswer {
     let key = call.key_to_change(name)?;
     call.require(NomadPermission::on_volume(AccessVerb::Get, VOLUMES, &key))
         .await?;
-    let state = state_with_volumes(call).await?;
+    let state = call.newest().await?;
     let found = state.find_volumes(&key.namespace, name, call.query.get("node"))?;
     answer(call, &state, found.into_iter().cloned().collect()).await
 }
@@ -61,7 +52,7 @@ pub(crate) async fn check_deletion(call: &mut NomadCall, name: &str) -> NomadAns
     let key = call.key_to_change(name)?;
     call.require(NomadPermission::on_volume(AccessVerb::Delete, VOLUMES, &key))
         .await?;
-    let state = state_with_volumes(call).await?;
+    let state = call.newest().await?;
     let (mut trial, command, now_ns) = (
         WorkState::clone(&state),
         deletion(call, &state, &key)?,
@@ -82,7 +73,7 @@ pub(crate) async fn delete(call: &mut NomadCall, name: &str) -> NomadAnswer {
     let key = call.key_to_change(name)?;
     let needed = NomadPermission::on_volume(AccessVerb::Delete, VOLUMES, &key);
     call.authorize(audited("delete", &key), needed).await?;
-    let state = state_with_volumes(call).await?;
+    let state = call.newest().await?;
     let outcome = call.execute(deletion(call, &state, &key)?).await?;
     call.written(&outcome, json!({}))
 }
@@ -92,7 +83,6 @@ pub(crate) async fn adopt(call: &mut NomadCall, name: &str) -> NomadAnswer {
     let key = call.key_to_change(name)?;
     call.authorize(audited("adopt", &key), NomadPermission::everything())
         .await?;
-    state_with_volumes(call).await?;
     let parameter = |name: &str| call.query.get(name).map(str::to_owned);
     let adoption = VolumeAdoption {
         volume: key,

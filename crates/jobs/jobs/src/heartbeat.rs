@@ -2,7 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -30,8 +30,6 @@ pub struct AgentLink {
     pub leader: watch::Sender<Option<AnsweringLeader>>,
     /// Asks for a heartbeat at once.
     pub wants_lease: Notify,
-    /// A leader has answered as it does from feature level 7 on.
-    pub is_leader_upgraded: AtomicBool,
     /// The number of mirrored volumes that lack copies, by the last answer.
     pub degraded_mirrors: AtomicU32,
     /// The number of those that cannot be mounted.
@@ -71,8 +69,6 @@ impl AgentLink {
             };
             (target, attempts) = (Some(to), 0);
             pauses.reset();
-            self.is_leader_upgraded
-                .fetch_or(answer.takes_volumes, Ordering::Relaxed);
             let (pause, leader) = (reporter.answered(to, heartbeat, &answer), reporter.leader());
             self.agent.note_stored_volumes(reporter.stored_volumes());
             (self.degraded_mirrors).store(answer.degraded_mirrors.unwrap_or(0), Ordering::Relaxed);

@@ -12,7 +12,7 @@ use async_trait::async_trait;
 use revoada_core::access::{AccessRequest, AccessSubject, AccessVerb, GROUP, HOST_ACCESS};
 use revoada_core::resource::{KindSelector, Resource, ResourceRef};
 use revoada_core::versions::{Authorship, RecordedVersion};
-use revoada_jobspec::{JobTarget, PodJob, PodSupport, ReferencedDocuments, admit_job, host_options, job_of_resource};
+use revoada_jobspec::{JobTarget, PodJob, ReferencedDocuments, admit_job, host_options, job_of_resource, runs_as_job};
 use revoada_scheduler::JobResource;
 use revoada_store::access::AccessControl;
 use revoada_store::versions::ResourceVersions;
@@ -125,28 +125,22 @@ fn api_version(resource: &Resource) -> &str {
     resource.content["apiVersion"].as_str().unwrap_or_default()
 }
 
+fn is_work(resource: &Resource) -> bool {
+    runs_as_job(api_version(resource), &resource.reference.kind)
+}
+
+fn is_service(resource: &Resource) -> bool {
+    revoada_jobspec::is_service(&resource.content)
+}
+
 impl RunningBackend {
-    /// A node that does not replicate the log learns from its leader that the upgrade is finished.
-    fn support(&self) -> PodSupport {
-        match self.service.is_leader_upgraded() {
-            true => PodSupport::Full,
-            false => PodSupport::at(self.settings.consensus.read(|cluster| cluster.feature_level())),
-        }
-    }
-
-    fn is_work(&self, resource: &Resource) -> bool {
-        // The cheap question comes first: most resources are no work at any level.
-        let runs = |support: PodSupport| support.runs_kind(api_version(resource), &resource.reference.kind);
-        runs(PodSupport::Full) && runs(self.support())
-    }
-
     async fn apply_work(&self, request: ApplyRequest) -> Result<Vec<ApplyResult>, StoreError> {
         let mut jobs = Vec::new();
         for (position, resource) in request
             .resources
             .iter()
             .enumerate()
-            .filter(|(_, resource)| self.is_work(resource))
+            .filter(|(_, resource)| is_work(resource))
         {
             jobs.push((position, self.job_of(resource, &request.resources).await?));
         }
@@ -172,7 +166,7 @@ impl RunningBackend {
                      submitted ({why}): apply them again"
                 )));
             }
-            // The same resource has a new job after a push of its image. An older leader answers without a body.
+            // The same resource has a new job after a push of its image. The answer to an outdated one has no body.
             let is_changed = read_json(answer.into_body()).await.unwrap_or(false);
             if is_changed && results[position].action == ApplyAction::Unchanged {
                 results[position].action = ApplyAction::Updated;
@@ -181,14 +175,10 @@ impl RunningBackend {
         Ok(results)
     }
 
-    fn is_service(&self, resource: &Resource) -> bool {
-        revoada_jobspec::is_service(&resource.content) && self.support() == PodSupport::Full
-    }
-
     /// Translates and checks the Services among resources.
     async fn services_of(&self, resources: &[Resource]) -> Result<AppliedServices, StoreError> {
         let mut services = AppliedServices::default();
-        for (position, resource) in resources.iter().enumerate().filter(|(_, one)| self.is_service(one)) {
+        for (position, resource) in resources.iter().enumerate().filter(|(_, one)| is_service(one)) {
             let (namespace, options) = services.add(position, resource)?;
             if !options.is_empty() && !self.host_access.is_granted(&self.settings.access, &namespace).await? {
                 return Err(self.without_host_access(&resource.reference, &options, &namespace));
@@ -216,10 +206,10 @@ impl RunningBackend {
             ))
         };
         let referenced = self.referenced_by(resource, beside).await?;
-        let (own, settings, support) = (resource.clone(), Arc::clone(&self.settings), self.support());
+        let (own, settings) = (resource.clone(), Arc::clone(&self.settings));
         // Off the runtime: a large resource must not delay Raft's heartbeats.
         let admitted = task::blocking(move || {
-            let PodJob { job, secrets } = job_of_resource(&own.content, &referenced, support)?;
+            let PodJob { job, secrets } = job_of_resource(&own.content, &referenced)?;
             let target = JobTarget {
                 region: &settings.region,
                 namespace: Some(own.reference.namespace.as_str()).filter(|namespace| !namespace.is_empty()),
@@ -293,13 +283,12 @@ impl StoreBackend for RunningBackend {
         let mut ingresses: Vec<_> = ingresses
             .filter_map(|(at, one)| Some((at, IngressSubmission::of(one)?)))
             .collect();
-        ingresses.retain(|_| self.support() == PodSupport::Full);
         Box::pin(self.service.try_ingresses(&ingresses)).await?;
         ingresses.retain(|_| !request.dry_run);
         let results = match request
             .resources
             .iter()
-            .any(|resource| self.is_work(resource) || self.is_service(resource))
+            .any(|resource| is_work(resource) || is_service(resource))
         {
             true => Box::pin(self.apply_work(request)).await?,
             false => self.inner.apply(request).await?,

@@ -94,7 +94,6 @@ impl JobsService {
                 roster,
                 leader: watch::Sender::new(None),
                 wants_lease: Notify::new(),
-                is_leader_upgraded: false.into(),
                 degraded_mirrors: 0.into(),
                 unmountable_mirrors: 0.into(),
             },
@@ -192,14 +191,6 @@ impl JobsService {
         let (agent, own) = (&self.0.link.agent, self.roster().standing(&self.links().me())?);
         let range = agent.network_view().borrow().range()?;
         range.conflict_with(&own.name, &agent.fingerprint().borrow())
-    }
-
-    /// Returns true if the leader has said that the cluster has feature level 7.
-    pub fn is_leader_upgraded(&self) -> bool {
-        self.0
-            .link
-            .is_leader_upgraded
-            .load(std::sync::atomic::Ordering::Relaxed)
     }
 
     /// Returns the present term, if this node leads the jobs.

@@ -75,9 +75,6 @@ pub struct ComposeInput<'a> {
 pub struct ComposeCluster {
     /// The names of the volumes in the job's namespace.
     pub volumes: BTreeSet<String>,
-    /// The cluster has feature level 7. Before that, some nodes may ignore the protocols of ports, the option `cpus`, and
-    /// the options with which mounts get files.
-    pub is_upgraded: bool,
     /// The ingress is enabled, so published ports are open on every node.
     pub has_ingress: bool,
 }
@@ -163,9 +160,6 @@ pub fn translate_compose(input: ComposeInput<'_>, model: &ComposeModel) -> Resul
             ..translated
         })
     };
-    if !input.cluster.is_upgraded {
-        return translate(BinaryFiles::Unsupported);
-    }
     // Earlier versions left these files out, so a project that is too large with them still has to run.
     translate(BinaryFiles::Copied).or_else(|invalid| translate(BinaryFiles::TooLarge).map_err(|_| invalid))
 }

@@ -19,7 +19,6 @@ mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use revoada_core::FeatureLevel;
 use revoada_core::go_syntax::SECOND_NS;
 use revoada_scheduler::limits::{VARIABLE_BYTES_MAX, VARIABLE_PATH_BYTES_MAX};
 use revoada_scheduler::rollout_rules::MONITOR_NS;
@@ -81,7 +80,7 @@ impl PodJob {
     /// Returns the fields of a resource that have no effect in its job. It needs no ConfigMap and no Secret.
     pub fn warnings(resource: &Value) -> Vec<String> {
         let referenced = ReferencedDocuments::new();
-        let mut reader = PodReader::new(resource, &referenced, PodSupport::Full);
+        let mut reader = PodReader::new(resource, &referenced);
         reader.job();
         reader.found.into_warnings()
     }
@@ -114,45 +113,21 @@ impl PodJob {
     }
 }
 
-/// The features of Kubernetes' resources that all nodes of a cluster have.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum PodSupport {
-    /// Those of version 0.7.0, because the upgrade from that is not finished.
-    BeforeUpgrade,
-    /// All.
-    Full,
-}
-
-impl PodSupport {
-    /// Returns those of a cluster at a feature level.
-    pub fn at(level: FeatureLevel) -> Self {
-        match level >= FeatureLevel::up_to(7) {
-            true => Self::Full,
-            false => Self::BeforeUpgrade,
-        }
-    }
-
-    /// Returns true if resources of a kind run as jobs. Those of other kinds are only stored.
-    pub fn runs_kind(self, api_version: &str, kind: &str) -> bool {
-        match (api_version, kind) {
-            ("v1", "Pod") | ("apps/v1", "Deployment" | "StatefulSet") => true,
-            ("batch/v1", "Job" | "CronJob") => self == Self::Full,
-            _ => false,
-        }
-    }
+/// Returns true if resources of a kind run as jobs. Those of other kinds are only stored.
+pub fn runs_as_job(api_version: &str, kind: &str) -> bool {
+    matches!(
+        (api_version, kind),
+        ("v1", "Pod") | ("apps/v1", "Deployment" | "StatefulSet") | ("batch/v1", "Job" | "CronJob")
+    )
 }
 
 /// Makes the job of a resource. Its id is the kind in lower case, a dash and the name, as in `deployment-web`.
 ///
 /// # Errors
 /// It has fields that revoada cannot honour, or refers to a ConfigMap or a Secret that is missing.
-pub fn job_of_resource(
-    resource: &Value,
-    referenced: &ReferencedDocuments,
-    support: PodSupport,
-) -> Result<PodJob, InvalidJob> {
+pub fn job_of_resource(resource: &Value, referenced: &ReferencedDocuments) -> Result<PodJob, InvalidJob> {
     let (kind, name) = (text(&resource["kind"]), text(&resource["metadata"]["name"]));
-    if !support.runs_kind(text(&resource["apiVersion"]), kind) {
+    if !runs_as_job(text(&resource["apiVersion"]), kind) {
         return Err(InvalidJob::of(&format!(
             "resources of the kind {kind:?} do not run as jobs"
         )));
@@ -162,7 +137,7 @@ pub fn job_of_resource(
             "metadata.name {name:?} must be a DNS name of at most 200 characters"
         )));
     }
-    let mut reader = PodReader::new(resource, referenced, support);
+    let mut reader = PodReader::new(resource, referenced);
     let job = reader.job();
     let bytes: usize = reader.secrets.iter().map(|(key, value)| key.len() + value.len()).sum();
     reader.found.require(
@@ -200,9 +175,7 @@ impl PodReader<'_> {
             true => self.add_batch(&mut job, &mut group),
             false => self.add_rollout(&mut group),
         }
-        if self.support == PodSupport::Full {
-            group["Connectivity"] = json!({"Pod": pod_identity(resource)});
-        }
+        group["Connectivity"] = json!({"Pod": pod_identity(resource)});
         job["TaskGroups"] = json!([group]);
         job
     }

@@ -13,8 +13,8 @@ use revoada_scheduler::{
 
 use super::{clause, crashes, time_text, word};
 
-/// The time after a start at which a check that does not pass counts as failing, even without an event that says so. The
-/// agents of 0.7.0 write none.
+/// The time after a start at which a check that does not pass counts as failing, even without an event that says so. An
+/// allocation that an old version has started has none.
 const CHECK_START_MAX: Duration = Duration::from_secs(60);
 /// The time beyond `min_healthy_time` for which a new allocation counts as starting while its deployment has no verdict.
 const VERDICT_DELAY_MAX: Duration = Duration::from_secs(5);

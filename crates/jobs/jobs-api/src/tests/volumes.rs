@@ -12,8 +12,6 @@ async fn viewers_list_editors_delete_administrators_adopt_and_the_audit_log_has_
     let folder = tempfile::tempdir().unwrap();
     let log = AuditLog::of_changes(&folder.path().join(CHANGES_LOG_FOLDER), Arc::new(|| 7));
     let api = Fixture::with_audit_log(Some(log.clone())).await;
-    let early = api.ask(&api.root, "GET /v1/revoada/volumes", "").await.describe();
-    assert!(early.starts_with("501") && early.contains("upgrade finish"), "{early}");
     let own = ["default", "other"].map(|namespace| engine_volume_name(NODE, namespace, "data"));
     let report = VolumeReport {
         engine: "podman".to_owned(),

@@ -12,6 +12,7 @@ mod fixtures;
 mod images;
 mod launches;
 mod long_batch;
+mod migration;
 mod network;
 mod probe;
 mod reports;
@@ -24,7 +25,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use revoada_agent::AgentRole;
-use revoada_core::FeatureLevel;
 use revoada_core::error::ErrorChain;
 use revoada_core::fencing::FenceTiming;
 use revoada_core::keyspace::Revision;
@@ -34,7 +34,9 @@ use revoada_mesh::consensus::Consensus;
 use revoada_mesh::keyspace::{EntropySource, WallClock};
 use revoada_net::backoff::Backoff;
 use revoada_rpc::NodeRpc;
-use revoada_scheduler::{MirrorCommand, NetworkView, VolumeCommand, WorkCommand, WorkOutcome, WorkState};
+use revoada_scheduler::{
+    MirrorCommand, NetworkView, StoredWorkRecord, VolumeCommand, WorkCommand, WorkOutcome, WorkState,
+};
 use revoada_store::access::AccessControl;
 use revoada_store::audit::AuditTrail;
 use revoada_store::{Keyspace, KeyspaceError, StoreError};
@@ -94,11 +96,6 @@ impl LeaderSettings {
         (self.clock_ms)().saturating_mul(1_000_000)
     }
 
-    /// Returns true if the cluster may have records. Before feature level 7, only one that runs tasks may.
-    fn may_keep_records(&self) -> bool {
-        self.role == AgentRole::Tasks || self.consensus.read(|state| state.feature_level()) >= upkeep::VOLUME_RECORDS
-    }
-
     /// Returns the Raft term, if this node leads.
     fn leads_in(&self) -> Option<u64> {
         let summary = self.consensus.summary();
@@ -135,7 +132,7 @@ pub(crate) async fn lead(
     let (mut pauses, mut waited_for) = (Backoff::new(LEADER_POLL_INTERVAL, 10 * SILENCE_MIN), None);
     loop {
         let changes = settings.consensus.changes();
-        let Some(raft_term) = settings.leads_in().filter(|_| settings.may_keep_records()) else {
+        let Some(raft_term) = settings.leads_in() else {
             pauses.reset();
             // A channel that has closed would never wait.
             tokio::join!(
@@ -166,6 +163,28 @@ pub(crate) async fn lead(
     }
 }
 
+/// Commits the changes with which a term begins, if there are any.
+async fn commit_at_start(storage: &WorkStorage, changes: Vec<StoredWorkRecord>) -> Result<(), StoreError> {
+    if changes.is_empty() || storage.commit(changes).await? {
+        return Ok(());
+    }
+    Err(StoreError::unavailable("another leader has taken over the jobs"))
+}
+
+/// Executes and commits a command with which a term begins. It schedules nothing.
+async fn execute_at_start(
+    storage: &WorkStorage,
+    state: &mut WorkState,
+    command: WorkCommand,
+    now_ns: u64,
+) -> Result<(), StoreError> {
+    state.execute(command, now_ns).map_err(StoreError::invalid)?;
+    match state.has_changes() {
+        true => commit_at_start(storage, state.take_changes()).await,
+        false => Ok(()),
+    }
+}
+
 /// The loop of one term.
 struct TermLoop {
     term: Arc<TermState>,
@@ -187,9 +206,6 @@ impl TermLoop {
         (links, roster): (&NodeRpc, &Arc<dyn WorkRoster>),
         waited_for: Option<Revision>,
     ) -> Result<(Arc<LeadingTerm>, Self), StoreError> {
-        if settings.consensus.read(|state| state.feature_level()) < FeatureLevel::JOBS {
-            return Err(StoreError::unavailable("the cluster's feature level is too low"));
-        }
         let timing = FenceTiming::of(settings.election_timeout);
         let TakenWorkStorage { storage, view } =
             WorkStorage::take(settings.keyspace.clone(), timing.hold, waited_for).await?;
@@ -198,28 +214,21 @@ impl TermLoop {
         let (restored, now_ns) = (storage.restored(&view), settings.now_ns());
         let places = restored.and_then(|restored| backups::restored_volumes(&view, restored));
         let has_places = places.is_some();
-        // A snapshot from before the records of volumes gets them at once.
-        let has_records = settings.consensus.read(|state| state.feature_level()) >= upkeep::VOLUME_RECORDS;
-        let enable = has_records.then_some(VolumeCommand::Enable);
-        let after_restore: Vec<_> = enable.into_iter().chain(places.map(VolumeCommand::Restored)).collect();
+        let after_restore = Vec::from_iter(places.map(VolumeCommand::Restored));
         let loading = storage.clone();
         let loaded = task::blocking(move || loading.take_over(&view, seed, now_ns, after_restore)).await?;
         let LoadedWork {
             state: mut working,
-            mut changes,
+            changes,
         } = loaded;
+        commit_at_start(&storage, changes).await?;
+        while let Some(migration) = migration::next_migration(&working, settings.role) {
+            execute_at_start(&storage, &mut working, migration, now_ns).await?;
+        }
         // A recovery without a quorum may have brought back old records of mirrored volumes.
         let cluster_epoch = settings.consensus.read_versioned(|version, _| version.epoch);
         let begin = VolumeCommand::Mirror(MirrorCommand::BeginTerm { cluster_epoch });
-        drop(working.execute(WorkCommand::Volume(begin), now_ns));
-        if working.has_changes() {
-            let newer = working.take_changes();
-            changes.retain(|old| newer.iter().all(|new| new.key != old.key));
-            changes.extend(newer);
-        }
-        if !changes.is_empty() && !storage.commit(changes).await? {
-            return Err(StoreError::unavailable("another leader has taken over the jobs"));
-        }
+        execute_at_start(&storage, &mut working, WorkCommand::Volume(begin), now_ns).await?;
         if has_places {
             announce_restored_volumes(&*settings.keyspace, &[]).await?;
         }

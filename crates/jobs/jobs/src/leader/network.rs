@@ -61,11 +61,8 @@ impl TermState {
         let ServicesRequest { services, is_trial } =
             request.map_err(|error| WorkRefused::Invalid(error.to_string()))?;
         self.confirm().await?;
-        // The request may overtake the leader's own commands, which follow a new feature level and a deleted Service.
-        let is_settled = |state: &Arc<WorkState>| {
-            let view = self.settings.keyspace.view_at_hand();
-            (state.network_range().is_some() || !self.is_upgraded()) && deleted_services(state, &view).is_empty()
-        };
+        // The request may overtake the leader's own commands, which follow a deleted Service.
+        let is_settled = |state: &WorkState| deleted_services(state, &self.settings.keyspace.view_at_hand()).is_empty();
         let mut states = self.states();
         while !is_settled(&self.committed()) {
             // Applying a deleted Service again settles it too, and commits nothing here.
@@ -110,7 +107,7 @@ pub(super) fn deleted_services(state: &WorkState, view: &KeyspaceView) -> Vec<Wo
         .collect()
 }
 
-/// Returns true if a job runs Pods whose labels it does not have, because it was submitted before feature level 7.
+/// Returns true if a job runs Pods whose labels it does not have, because an old version has submitted it.
 pub(super) fn lacks_pod_identity(state: &WorkState, job: &JobRecord) -> bool {
     let is_known = |group: &TaskGroup| group.pod_identity().is_some();
     job.resource.as_ref().is_some_and(|resource| resource.pod.is_none())

@@ -11,7 +11,6 @@ use axum::response::Response;
 use parking_lot::Mutex;
 use revoada_agent::AgentRole;
 use revoada_attest::NodeId;
-use revoada_core::FeatureLevel;
 use revoada_core::error::ErrorChain;
 use revoada_core::fencing::FenceTiming;
 use revoada_core::keyspace::Revision;
@@ -30,9 +29,6 @@ use super::untrusted::UntrustedShares;
 use super::{LeaderSettings, QueuedCommand};
 use crate::image_digests;
 use crate::roster::WorkRoster;
-
-/// The feature level from which versions record digests. An older agent would run whatever the tag has become.
-const DIGESTS_LEVEL: FeatureLevel = FeatureLevel::up_to(7);
 
 /// A term, with its API.
 pub struct LeadingTerm {
@@ -90,11 +86,6 @@ impl TermState {
     pub async fn confirm(&self) -> Result<(), JobsUnavailable> {
         let is_own = self.storage.confirm().await && self.is_current();
         is_own.then_some(()).ok_or(JobsUnavailable)
-    }
-
-    /// Returns true if the cluster has feature level 7.
-    pub fn is_upgraded(&self) -> bool {
-        self.settings.consensus.read(|cluster| cluster.feature_level()) >= super::upkeep::VOLUME_RECORDS
     }
 
     /// Returns the last committed state.
@@ -162,8 +153,7 @@ impl JobsCluster for TermState {
     }
 
     async fn with_image_digests(&self, job: JobDocument) -> Result<JobDocument, WorkFailure> {
-        let level = self.settings.consensus.read(|state| state.feature_level());
-        let Some(tags) = self.settings.tags.as_deref().filter(|_| level >= DIGESTS_LEVEL) else {
+        let Some(tags) = self.settings.tags.as_deref() else {
             return Ok(job);
         };
         let newest = self

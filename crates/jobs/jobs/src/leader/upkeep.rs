@@ -7,12 +7,11 @@ use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use revoada_agent::AgentRole;
-use revoada_core::FeatureLevel;
 use revoada_core::resource::{ResourceRef, key};
 use revoada_liveness::MachineAnswer;
 use revoada_scheduler::{
-    BindingCommand, JobRecord, JobResource, NamespacedName, NetworkCommand, VolumeCommand, WorkCommand, WorkId,
-    WorkNode, WorkNodeStatus, WorkState,
+    BindingCommand, JobRecord, JobResource, NamespacedName, VolumeCommand, WorkCommand, WorkId, WorkNode,
+    WorkNodeStatus, WorkState,
 };
 use tokio::time::Instant;
 
@@ -22,9 +21,6 @@ use super::network;
 use super::probe::probe;
 use super::term::TermState;
 use crate::limits::{CLUSTER_POLL_INTERVAL, LIVENESS_POLL_INTERVAL};
-
-/// The feature level from which volumes have records.
-pub(super) const VOLUME_RECORDS: FeatureLevel = FeatureLevel::up_to(7);
 
 /// The result of a probe.
 struct FinishedProbe {
@@ -112,14 +108,7 @@ impl LeaderUpkeep {
     /// Returns the commands that are due. They have to be executed on `state` before any other.
     pub fn commands(&mut self, state: &WorkState, now_ns: u64) -> Vec<WorkCommand> {
         let mut commands = Vec::new();
-        if !state.records_volumes() && self.term.is_upgraded() {
-            commands.push(WorkCommand::Volume(VolumeCommand::Enable));
-        }
-        let runs_tasks = self.term.settings.role == AgentRole::Tasks;
-        if runs_tasks && state.network_range().is_none() && self.term.is_upgraded() {
-            commands.push(WorkCommand::Network(NetworkCommand::Enable));
-        }
-        if !runs_tasks && state.records_volumes() {
+        if self.term.settings.role == AgentRole::Volumes {
             // Before each batch, because the session of a node that has returned has to count before its wishes.
             let nodes = super::fenced_nodes::out_of_service(&self.term.settings.keyspace.view_at_hand());
             if !state.knows_out_of_service(&nodes) {
@@ -211,7 +200,7 @@ impl LeaderUpkeep {
         }
     }
 
-    /// Deletes the Services whose resources were deleted, and looks up the labels of Pods from before the upgrade.
+    /// Deletes the Services whose resources were deleted, and looks up the labels of Pods that an old version has submitted.
     fn follow_services(&mut self, state: &WorkState, commands: &mut Vec<WorkCommand>) {
         if state.all::<revoada_scheduler::PodService>().len() == 0 {
             return;

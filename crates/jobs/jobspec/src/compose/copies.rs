@@ -1,7 +1,7 @@
 //! The private copy of a relative bind mount.
 //!
-//! Text files become templates without actions, which every version of a node can write. All else is in the `bind_options` of
-//! the mount: `files` has the other files and the folders, and `chown` gives the copy to the container's user.
+//! Text files become templates without actions. All else is in the `bind_options` of the mount:
+//! `files` has the other files and the folders, and `chown` gives the copy to the container's user.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -11,7 +11,7 @@ use super::fields::ComposeField;
 use super::files::ComposeEntry;
 use super::limits::SHIPPED_BYTES_MAX;
 use super::literal;
-use super::modes::{is_private, readable_by_all};
+use super::modes::is_private;
 
 /// The mode with which a node creates the folders above a template.
 const FOLDER_MODE: u32 = 0o755;
@@ -22,8 +22,6 @@ pub enum BinaryFiles {
     Copied,
     /// They are left out, because the job has no room for them.
     TooLarge,
-    /// They are left out, because some nodes may ignore `bind_options`.
-    Unsupported,
 }
 
 /// A file or a folder on its way into a job.
@@ -64,16 +62,9 @@ impl<'a> BindCopy<'a> {
     /// Adds a file or a folder. Returns false if it is left out.
     pub fn add(&mut self, entry: ShippedEntry<'_>) -> bool {
         let ShippedEntry { source, below, found } = entry;
-        let has_options = self.binary_files != BinaryFiles::Unsupported;
         let path = literal(below.trim_start_matches('/'));
         match found {
             ComposeEntry::Missing => false,
-            ComposeEntry::Folder { names, .. } if !has_options => {
-                if names.is_empty() {
-                    self.item.warn(format!("the empty folder {source} is not copied"));
-                }
-                false
-            }
             ComposeEntry::Folder { names, mode } => {
                 self.is_private |= mode & 0o005 != 0o005;
                 if names.is_empty() || *mode != FOLDER_MODE {
@@ -86,7 +77,8 @@ impl<'a> BindCopy<'a> {
                 if text.is_none() && !self.takes_binary(source) {
                     return false;
                 }
-                let mode = self.file_mode(source, *mode);
+                self.is_private |= is_private(*mode);
+                let mode = mode | 0o400;
                 match text {
                     Some(text) => {
                         let destination = format!("{}{below}", self.place);
@@ -100,29 +92,13 @@ impl<'a> BindCopy<'a> {
     }
 
     fn takes_binary(&self, source: &str) -> bool {
-        let why = match self.binary_files {
-            BinaryFiles::Copied => return true,
-            BinaryFiles::TooLarge => format!(
-                "the job has no room for the files that are not text (it can include {} KiB)",
-                SHIPPED_BYTES_MAX >> 10
-            ),
-            BinaryFiles::Unsupported => {
-                "a job can include only UTF-8 text until `revoada upgrade finish` has run".to_owned()
-            }
-        };
-        self.item.warn(format!("{source} is not copied: {why}"));
-        false
-    }
-
-    fn file_mode(&mut self, source: &str, mode: u32) -> u32 {
-        if is_private(mode) && self.binary_files == BinaryFiles::Unsupported {
+        if self.binary_files == BinaryFiles::TooLarge {
             self.item.warn(format!(
-                "the mode of {source} becomes readable by all until `revoada upgrade finish` has run"
+                "{source} is not copied: the job has no room for the files that are not text (it can include {} KiB)",
+                SHIPPED_BYTES_MAX >> 10
             ));
-            return readable_by_all(mode);
         }
-        self.is_private |= is_private(mode);
-        mode | 0o400
+        self.binary_files == BinaryFiles::Copied
     }
 
     pub fn has_files(&self) -> bool {

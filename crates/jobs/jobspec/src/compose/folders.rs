@@ -3,7 +3,6 @@
 //! With Docker Compose, `./data` and `./data/in` are one piece of data, so here they are one volume. A volume that exists
 //! keeps its folder whatever the file says today, because a service must not start without the data that it had.
 
-use std::collections::BTreeSet;
 use std::fmt;
 
 use super::ComposeCluster;
@@ -109,11 +108,6 @@ impl<'a> RelativeFolders<'a> {
         // A volume may be named after a spelling such as `./a/../b`.
         let (path, own) = (RelativePath::new(source), self.volume_at(source, String::new()));
         let shared_root = self.shared_root(&path);
-        if !self.cluster.is_upgraded {
-            // Files for mere readers are of more use than a volume that nothing can fill.
-            let is_written = shared_root.is_some() || self.mounts.contains(&(path, true));
-            return (is_empty || (own.exists && is_written)).then_some(own);
-        }
         if own.exists {
             return Some(own);
         }
@@ -126,15 +120,6 @@ impl<'a> RelativeFolders<'a> {
     pub fn separation(&self, source: &str, volume: Option<&FolderVolume>) -> Option<String> {
         let path = RelativePath::new(source);
         let root = self.shared_root(&path)?;
-        if !self.cluster.is_upgraded {
-            let paths = self.mounts.iter().map(|(inner, _)| inner.to_string());
-            let paths: BTreeSet<String> = paths
-                .filter(|inner| root.way_to(&RelativePath::new(inner)).is_some())
-                .collect();
-            return (volume.is_none() || paths.len() > 1).then(|| {
-                format!("{source} is not shared with the other mounts of {root} until `revoada upgrade finish` has run")
-            });
-        }
         let (own, outer) = (&volume?.name, self.volume_of(&root.to_string(), false)?.name);
         (*own != outer).then(|| {
             format!(

@@ -522,9 +522,6 @@ impl ServiceMounts {
         }
         item.warn(match content {
             None => format!("{source} is missing or empty, so it becomes {place}"),
-            Some(_) if !storage.input.cluster.is_upgraded => {
-                format!("{source} stays {place}; its files are not copied there until `revoada upgrade finish` has run")
-            }
             Some(found) => match storage.files_of(item, source, &found) {
                 Ok(files) => {
                     options.insert("files".to_owned(), files.into());

@@ -12,32 +12,23 @@ use serde_json::{Value, json};
 use super::fields::{ComposeField, ComposeSection};
 
 const DEFAULT_KEY: &str = "default";
-const UNTIL_UPGRADE: &str = "until `revoada upgrade finish` has run";
 
 /// The networks that a file declares.
 pub struct ProjectNetworks<'a> {
     project: &'a str,
     /// Each network without aliases, by its key in the file.
     declared: BTreeMap<&'a str, NetworkAttachment>,
-    /// See [`super::ComposeCluster::is_upgraded`].
-    is_upgraded: bool,
 }
 
 impl<'a> ProjectNetworks<'a> {
     /// Reads the top-level `networks`.
-    pub fn read(networks: &ComposeField<'a>, project: &'a str, is_upgraded: bool) -> Self {
+    pub fn read(networks: &ComposeField<'a>, project: &'a str) -> Self {
         let mut all = Self {
             project,
             declared: BTreeMap::new(),
-            is_upgraded,
         };
         for (key, field) in networks.entries() {
             let network = all.read_network(key, &field);
-            if !is_upgraded && network != all.undeclared(DEFAULT_KEY) {
-                networks.warn(format!(
-                    "has no effect {UNTIL_UPGRADE}: all services of the project share one network, and reach no other project"
-                ));
-            }
             all.declared.insert(key, network);
         }
         all
@@ -137,9 +128,7 @@ impl<'a> ProjectNetworks<'a> {
         });
         let (is_headless, networks) = (is_headless == Some(true), self.joined_by(service, names));
         let is_default = |one: &NetworkAttachment| one.name == default_network_of(self.project) && !one.internal;
-        if !self.is_upgraded && is_headless {
-            mode.warn(format!("has no effect {UNTIL_UPGRADE}"));
-        } else if self.is_upgraded && (is_headless || !networks.iter().all(is_default)) {
+        if is_headless || !networks.iter().all(is_default) {
             group["Connectivity"] = json!({"Networks": networks, "Headless": is_headless});
         }
     }

@@ -27,8 +27,6 @@ pub struct PublishedPort {
     protocol: Option<PortProtocol>,
     /// None for all addresses.
     address: Option<IpAddr>,
-    /// The cluster knows only the addresses that `HostNetwork` names.
-    is_approximate: bool,
     /// The ingress opens it, and not the container's engine.
     pub is_on_every_node: bool,
 }
@@ -67,7 +65,7 @@ impl PublishedPort {
     }
 
     fn collides_with(&self, other: &Self) -> bool {
-        let overlaps = self.is_approximate || self.has_addresses_of(other) || other.has_addresses_of(self);
+        let overlaps = self.has_addresses_of(other) || other.has_addresses_of(self);
         self.host != 0 && (self.host, self.protocol) == (other.host, other.protocol) && overlaps
     }
 
@@ -87,7 +85,7 @@ impl PublishedPort {
         if let Some(protocol) = self.protocol {
             request["Protocol"] = protocol.name().into();
         }
-        if let Some(address) = self.address.filter(|ip| *ip != LOOPBACK && !self.is_approximate) {
+        if let Some(address) = self.address.filter(|ip| *ip != LOOPBACK) {
             request["HostIP"] = address.to_string().into();
         }
         request
@@ -104,8 +102,7 @@ pub fn add_to(group: &mut Value, ports: &[PublishedPort], is_global: bool) {
         selected.map(PublishedPort::request).collect()
     };
     group["Networks"] = json!([{"ReservedPorts": requests(false), "DynamicPorts": requests(true)}]);
-    let mut exact = ports.iter().filter(|port| !port.is_approximate && !is_global);
-    if let Some(address) = exact.find_map(PublishedPort::own_address) {
+    if !is_global && let Some(address) = ports.iter().find_map(PublishedPort::own_address) {
         let attribute = "${attr.unique.network.ip-address}";
         group["Affinities"] = json!([{"LTarget": attribute, "RTarget": address.to_string(), "Weight": 100}]);
     }
@@ -117,45 +114,21 @@ pub fn published<'a>(
     on_host: Vec<ComposeField<'a>>,
     cluster: &super::ComposeCluster,
 ) -> Vec<PublishedPort> {
-    let (mut all, is_upgraded) = (Vec::<PublishedPort>::new(), cluster.is_upgraded);
-    let until = " until `revoada upgrade finish` has run";
+    let mut all = Vec::<PublishedPort>::new();
     for item in ports.items().into_iter().chain(on_host) {
         for mut port in entry(&item).unwrap_or_default() {
             port.is_on_every_node &= cluster.has_ingress;
-            if !is_upgraded {
-                ports.warn(format!("each port is open for both TCP and UDP{until}"));
-                (port.protocol, port.is_approximate) = (None, true);
-                let address = port.address.filter(|address| !address.is_unspecified());
-                port.address = address.map(|address| if address.is_loopback() { LOOPBACK } else { address });
-            }
-            match port.own_address() {
-                Some(address) if is_upgraded => item.warn(format!(
+            if let Some(address) = port.own_address() {
+                item.warn(format!(
                     "the service can start only on a node with the address {address}; a placement constraint keeps it there"
-                )),
-                Some(address) => item.warn(format!(
-                    "the port is published on the address of its node, instead of {address},{until}"
-                )),
-                None => {}
+                ));
             }
-            // An older cluster cannot tell the protocols apart, so a wider address must not replace a narrower one.
-            let replaces = |wide: &PublishedPort, narrow: &PublishedPort| {
-                wide.includes(narrow) && (is_upgraded || wide.address == narrow.address)
-            };
-            if all.iter().any(|other| replaces(other, &port)) {
+            if all.iter().any(|other| other.includes(&port)) {
                 continue;
             }
-            all.retain(|other| !replaces(&port, other));
+            all.retain(|other| !port.includes(other));
             match all.iter().find(|other| other.collides_with(&port)) {
-                Some(other) => item.refuse(format!(
-                    "the port {} is already mapped to {}{}",
-                    port.host,
-                    other.target,
-                    if is_upgraded {
-                        ""
-                    } else {
-                        ", and has only one mapping until `revoada upgrade finish` has run"
-                    }
-                )),
+                Some(other) => item.refuse(format!("the port {} is already mapped to {}", port.host, other.target)),
                 None => all.push(port),
             }
         }
@@ -264,7 +237,6 @@ fn expand(item: &ComposeField<'_>, entry: &PortEntry<'_>) -> Result<Vec<Publishe
         target,
         protocol: Some(protocol),
         address,
-        is_approximate: false,
         is_on_every_node: host != 0 && address.is_none() && entry.mode != "host",
     };
     if matches!(entry.host, "" | "0") {

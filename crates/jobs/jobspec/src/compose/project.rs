@@ -73,7 +73,7 @@ pub fn translate(
     // The specification keeps `version` only for old files.
     let _ = (top.get("name"), top.get("version"));
     top.refuse("models", "");
-    let declared = ProjectNetworks::read(&top.get("networks"), name, input.cluster.is_upgraded);
+    let declared = ProjectNetworks::read(&top.get("networks"), name);
     let services = top.get("services");
     let enabled = open_services(&services, &model.enabled_services(input.profiles));
     let is_stack = swarm::is_stack(&top.field, &enabled, input.cluster.has_ingress);
@@ -104,10 +104,6 @@ pub fn translate(
         }
         if let Some(siblings) = relations.siblings.get(service) {
             task["Meta"][META_DEPENDS_ON] = siblings.join(",").into();
-            if !input.cluster.is_upgraded {
-                let why = "may have no effect inside a shared network until `revoada upgrade finish` has run";
-                section.get("depends_on").warn(why);
-            }
         }
         let mut group = json!({"Name": group_name, "Meta": relations.meta(service)});
         let own = section.get("x-revoada").section();
@@ -120,7 +116,6 @@ pub fn translate(
         let role = ServiceRole {
             is_awaited: relations.is_awaited(service),
             is_in_stack: is_stack,
-            is_upgraded: input.cluster.is_upgraded,
         };
         let is_global = scheduling::add(section, role, &mut group, &mut task) == "system";
         globals.extend(is_global.then_some(*service));
@@ -139,9 +134,6 @@ pub fn translate(
         mode.refuse(format!("must be that of {owner}, whose network this service uses"));
     }
     let kind = mark_global_groups(&mut groups, &globals.into_iter().map(group_name).collect());
-    if !input.cluster.is_upgraded && groups.iter().any(|group| !group["Meta"][META_GLOBAL].is_null()) {
-        services.refuse("global and replicated services can share a file only after `revoada upgrade finish`");
-    }
     let job = json!({
         "ID": name, "Name": name, "Type": kind, "Meta": {META_GROUP_NAMES: "true", DOLLAR_KEY: "$"},
         "TaskGroups": groups,

@@ -75,7 +75,7 @@ pub fn take(service: &ComposeSection<'_>, cluster: &ComposeCluster, ports: &mut 
     let declared: BTreeSet<u16> = declared.filter(|_| has_labels).collect();
     entries.extend(ports.iter().flat_map(PublishedPort::ingress_entries));
     ports.retain(|port| !port.is_on_every_node);
-    if !cluster.is_upgraded || (entries.is_empty() && labels.is_empty() && declared.is_empty()) {
+    if entries.is_empty() && labels.is_empty() && declared.is_empty() {
         return Value::Null;
     }
     json!({

@@ -39,8 +39,6 @@ pub struct ServiceRole {
     pub is_awaited: bool,
     /// Its file is written for Swarm.
     pub is_in_stack: bool,
-    /// See [`super::ComposeCluster::is_upgraded`].
-    pub is_upgraded: bool,
 }
 
 /// Completes the group and the task of a service, and returns the type of job that it needs.
@@ -62,7 +60,7 @@ pub fn add(service: &ComposeSection<'_>, role: ServiceRole, group: &mut Value, t
     group["Count"] = replicas.or(scale).unwrap_or(1).into();
     group["EphemeralDisk"] = json!({"SizeMB": DISK_MB});
     task["LogConfig"] = json!({"MaxFiles": LOG_FILES, "MaxFileSizeMB": LOG_FILE_MB});
-    add_resources(service, &deploy.get("resources").section(), role, task);
+    add_resources(service, &deploy.get("resources").section(), task);
     add_placement(service, &deploy.get("placement").section(), group);
     let is_limited = add_restarts(service, &deploy.get("restart_policy").section(), role, group);
     if mode == "system" {
@@ -81,7 +79,7 @@ pub fn add(service: &ComposeSection<'_>, role: ServiceRole, group: &mut Value, t
         }
         false => {
             let config = deploy.get("update_config").section();
-            add_order(&config, role, group);
+            add_order(&config, group);
             update(service, &config)
         }
     };
@@ -89,7 +87,7 @@ pub fn add(service: &ComposeSection<'_>, role: ServiceRole, group: &mut Value, t
     mode
 }
 
-fn add_resources(service: &ComposeSection<'_>, resources: &ComposeSection<'_>, role: ServiceRole, task: &mut Value) {
+fn add_resources(service: &ComposeSection<'_>, resources: &ComposeSection<'_>, task: &mut Value) {
     let (limits, reserved) = (
         resources.get("limits").section(),
         resources.get("reservations").section(),
@@ -110,12 +108,9 @@ fn add_resources(service: &ComposeSection<'_>, resources: &ComposeSection<'_>, r
     let memory_max = megabytes(limits.get("memory")).or(megabytes(service.get("mem_limit")));
     let memory = megabytes(reserved.get("memory")).or(megabytes(service.get("mem_reservation")));
     let cpu_max = cpus(limits.get("cpus")).or(cpus(service.get("cpus")));
-    let mut cpu = cpus(reserved.get("cpus"));
-    match cpu_max {
-        Some(most) if role.is_upgraded => task["Config"]["cpus"] = most.to_string().into(),
-        // Older nodes can only enforce a reservation.
-        Some(_) => (cpu, task["Config"]["cpu_hard_limit"]) = (cpu_max, true.into()),
-        None => {}
+    let cpu = cpus(reserved.get("cpus"));
+    if let Some(most) = cpu_max {
+        task["Config"]["cpus"] = most.to_string().into();
     }
     task["Resources"] = json!({
         "CPU": cpu.map_or(CPU_MHZ, |cpus| (cpus * MHZ_PER_CPU).ceil() as u64),
@@ -241,10 +236,7 @@ fn add_restarts(
     mode == "fail"
 }
 
-fn add_order(config: &ComposeSection<'_>, role: ServiceRole, group: &mut Value) {
-    if !role.is_upgraded {
-        return config.ignore("order", " until `revoada upgrade finish` has run");
-    }
+fn add_order(config: &ComposeSection<'_>, group: &mut Value) {
     let known = |text: &str| matches!(text, "start-first" | "stop-first").then(|| text.to_owned());
     group["UpdateOrder"] = config.get("order").parsed("start-first or stop-first", known).into();
 }

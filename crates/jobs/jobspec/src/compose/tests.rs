@@ -55,10 +55,7 @@ impl ComposeProject {
             .iter()
             .map(|(key, value)| ((*key).into(), (*value).into()))
             .collect();
-        let cluster = ComposeCluster {
-            is_upgraded: true,
-            ..ComposeCluster::default()
-        };
+        let cluster = ComposeCluster::default();
         Self {
             folder,
             environment,

@@ -3,7 +3,6 @@
 use revoada_core::quantity;
 use serde_json::{Value, json};
 
-use super::PodSupport;
 use super::environment::{PodEnvironment, SplitEnvironment, literal};
 use super::reader::{PodReader, is_label, scalar, seconds_ns};
 use crate::admission::{is_zero, items, text};
@@ -241,8 +240,8 @@ impl PodReader<'_> {
         };
         let former = std::mem::replace(&mut request["HostNetwork"], network.into());
         let protocol = if port["protocol"] == "UDP" { "udp" } else { "tcp" };
-        // A port without a protocol is open for both, and nodes of version 0.7.0 have no others.
-        if self.support == PodSupport::Full && !is_zero(&port["hostPort"]) {
+        // A port without a protocol is open for both.
+        if !is_zero(&port["hostPort"]) {
             let is_only_one = former.is_null() || request["Protocol"] == protocol;
             request["Protocol"] = if is_only_one { protocol.into() } else { Value::Null };
         }

@@ -123,7 +123,6 @@ impl PodReader<'_> {
             }
             [only] => only.iter().map(NodeComparison::constraint).collect(),
             several => {
-                self.require_upgrade(&format!("{path} with several terms"));
                 let text = |term: &Vec<NodeComparison>| {
                     Vec::from_iter(term.iter().map(NodeComparison::text)).join(CONDITION_SEPARATOR)
                 };

@@ -4,7 +4,6 @@ use revoada_core::go_syntax::SECOND_NS;
 use revoada_scheduler::STARTUP_CHECK;
 use serde_json::{Value, json};
 
-use super::PodSupport;
 use super::environment::{PodEnvironment, literal};
 use super::reader::{PodReader, scalar, seconds_ns};
 use crate::admission::{items, text};
@@ -54,7 +53,6 @@ impl PodReader<'_> {
             Some(_) => {
                 let (grpc, path) = (&probe["grpc"], format!("{field}.grpc"));
                 self.fields(grpc, &self.at(&path), "port:text service:text");
-                self.require_upgrade(&path);
                 let port = self.port_label(container, &grpc["port"], field);
                 json!({"Type": "grpc", "PortLabel": port, "GRPCService": literal(&scalar(&grpc["service"]))})
             }
@@ -66,25 +64,15 @@ impl PodReader<'_> {
         check["Name"] = key.into();
         check["Interval"] = period_ns(probe).into();
         check["Timeout"] = seconds_ns(&probe["timeoutSeconds"], 1).max(SECOND_NS).into();
-        match (key, self.support) {
-            ("livenessProbe", support) => {
-                // Nodes of version 0.7.0 do not wait for the startup probe, so they get all the time that it allows.
-                let startup = &container[STARTUP_CHECK];
-                let starting_ns = match startup.is_object() && support == PodSupport::BeforeUpgrade {
-                    true => period_ns(startup)
-                        .saturating_mul(failures(startup))
-                        .saturating_add(delay_ns(startup)),
-                    false => 0,
-                };
-                check["CheckRestart"] =
-                    json!({"Limit": failures(probe), "Grace": starting_ns.saturating_add(delay_ns(probe))});
+        match key {
+            "livenessProbe" => {
+                check["CheckRestart"] = json!({"Limit": failures(probe), "Grace": delay_ns(probe)});
                 check["OnUpdate"] = "ignore".into();
             }
             // A check restarts its task one interval before `Limit` intervals have passed.
-            (STARTUP_CHECK, PodSupport::Full) => {
+            STARTUP_CHECK => {
                 check["CheckRestart"] = json!({"Limit": failures(probe), "Grace": delay_ns(probe) + period_ns(probe)});
             }
-            (STARTUP_CHECK, PodSupport::BeforeUpgrade) => {}
             _ => {
                 for name in ["initialDelaySeconds", "failureThreshold"] {
                     if probe[name].as_u64().is_some_and(|number| number > 0) {
@@ -125,7 +113,6 @@ impl PodReader<'_> {
                 return None;
             }
         };
-        self.require_upgrade(field);
         Some(action)
     }
 

@@ -11,7 +11,7 @@ use revoada_scheduler::{MirrorOptions, StringMap};
 use serde_json::Value;
 
 use super::environment::PodTextPart;
-use super::{DocumentReference, PodSupport, ReferencedDocuments};
+use super::{DocumentReference, ReferencedDocuments};
 use crate::admission::{JobFindings, is_zero, items, text};
 
 /// The most text that a translation may copy from ConfigMaps, Secrets and `$(NAME)`.
@@ -44,7 +44,6 @@ pub(super) struct PodReader<'a> {
     pub kind: &'a str,
     pub name: &'a str,
     pub job_id: String,
-    pub support: PodSupport,
     /// The Pod's `metadata`.
     pub metadata: &'a Value,
     /// The Pod's `spec`.
@@ -85,7 +84,7 @@ impl<'a> PodDataSource<'a> {
 }
 
 impl<'a> PodReader<'a> {
-    pub(super) fn new(resource: &'a Value, referenced: &'a ReferencedDocuments, support: PodSupport) -> Self {
+    pub(super) fn new(resource: &'a Value, referenced: &'a ReferencedDocuments) -> Self {
         let PodTemplate { object: template, path } = PodTemplate::of(resource);
         let (kind, name) = (text(&resource["kind"]), text(&resource["metadata"]["name"]));
         Self {
@@ -96,7 +95,6 @@ impl<'a> PodReader<'a> {
             metadata: &template["metadata"],
             pod: &template["spec"],
             path: format!("{path}spec"),
-            support,
             ports: BTreeMap::new(),
             has_data: false,
             mirrors: BTreeMap::new(),
@@ -107,10 +105,9 @@ impl<'a> PodReader<'a> {
         }
     }
 
-    /// Returns true if only a `hostPort` opens a port on the Pod's machine. Nodes of version 0.7.0 probe through published
-    /// ports, and with `hostNetwork` every port is the machine's.
+    /// Returns true if only a `hostPort` opens a port on the Pod's machine. With `hostNetwork` every port is the machine's.
     pub(super) fn has_private_ports(&self) -> bool {
-        self.support == PodSupport::Full && self.pod["hostNetwork"] != true
+        self.pod["hostNetwork"] != true
     }
 
     /// Returns the whole path of a field of the Pod's `spec`.
@@ -126,16 +123,6 @@ impl<'a> PodReader<'a> {
     /// Warns of a field of the Pod's `spec`.
     pub(super) fn warn(&mut self, field: &str, reason: &str) {
         self.found.warn(format_args!("{}.{field} {reason}", self.path));
-    }
-
-    /// Refuses a field of the Pod's `spec` while the cluster may have nodes that would misread it.
-    pub(super) fn require_upgrade(&mut self, field: &str) {
-        if self.support == PodSupport::BeforeUpgrade {
-            self.refuse(
-                field,
-                format_args!("needs a finished upgrade; run `revoada upgrade finish` first"),
-            );
-        }
     }
 
     /// Warns of the fields of an object that `known` does not name. `prefix` is its path, with a dot unless it is empty.

@@ -12,10 +12,6 @@ fn yaml(text: &str) -> Value {
 }
 
 fn translate(resource: &Value) -> Result<PodJob, InvalidJob> {
-    translate_with(resource, PodSupport::Full)
-}
-
-fn translate_with(resource: &Value, support: PodSupport) -> Result<PodJob, InvalidJob> {
     let documents = [
         (
             "ConfigMap",
@@ -25,7 +21,7 @@ fn translate_with(resource: &Value, support: PodSupport) -> Result<PodJob, Inval
         ("Secret", "login", json!({"data": {"password": "aHVudGVyMg=="}})),
     ];
     let referenced = documents.map(|(kind, name, document)| (DocumentReference::new(kind, name), document));
-    job_of_resource(resource, &referenced.into(), support)
+    job_of_resource(resource, &referenced.into())
 }
 
 fn admitted(resource: &Value) -> JobDocument {

@@ -155,7 +155,6 @@ impl<'a> PodReader<'a> {
             let mut block = json!({"type": "volume", "source": source, "target": target, "readonly": is_read_only});
             let subpath = Vec::from_iter(below.split('/').filter(|name| !matches!(*name, "" | "."))).join("/");
             if !subpath.is_empty() {
-                self.require_upgrade(&format!("{field}.subPath"));
                 block["volume_options"] = json!([{"subpath": subpath}]);
             }
             mounts.blocks.push(block);

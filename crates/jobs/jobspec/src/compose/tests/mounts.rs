@@ -131,17 +131,6 @@ fn an_inner_folder_stays_in_its_volume_when_the_outer_mount_comes_or_goes() {
 }
 
 #[test]
-fn a_cluster_with_older_nodes_gets_no_option_that_they_would_ignore() {
-    let mut project = ComposeProject::new(&[("data/README", "hi"), ("site/a", "a")], &[]);
-    project.cluster.is_upgraded = false;
-    project.cluster.volumes.insert(DATA.to_owned());
-    let admitted = project.apply(&["'./data:/d'", "'./data/in:/d'", "'./site:/d'", "'./site:/d'"]);
-    assert!(!admitted.job.text().contains("volume_options"));
-    assert_eq!(admitted.first_mount("s0")["source"], DATA);
-    assert!(admitted.warns_of("./data/in is not shared") && admitted.warns_of("./site is not shared"));
-}
-
-#[test]
 fn the_last_mount_of_a_target_wins() {
     let project = ComposeProject::new(&[], &[]);
     let admitted = project.admit(&services(&["'/srv/a:/d', './data:/d/', '/srv/b:/d'"]));

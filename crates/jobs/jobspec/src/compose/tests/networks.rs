@@ -45,21 +45,6 @@ fn networks_have_the_names_of_docker_compose_and_aliases_stay_in_theirs() {
 }
 
 #[test]
-fn networks_wait_for_the_end_of_an_upgrade() {
-    let mut project = empty();
-    project.cluster.is_upgraded = false;
-    let admitted = project.admit(STACK);
-    assert!(
-        admitted
-            .job
-            .task_groups
-            .iter()
-            .all(|group| group.connectivity.is_none())
-    );
-    assert!(admitted.warns("networks: has no effect until `revoada upgrade finish`"));
-}
-
-#[test]
 fn mistakes_in_networks_are_named() {
     let problems = empty().problems(&(service("networks: [n]") + "networks: {n: {name: 'a b', internal: perhaps}}"));
     assert!(problems.contains("networks.n: \"a b\" is not") && problems.contains("networks.n.internal:"));
@@ -77,7 +62,7 @@ fn global_and_replicated_services_are_one_job() {
   agent: {image: i, network_mode: 'service:proxy'}
   web: {image: i, deploy: {replicas: 2}}
 ";
-    let mut project = empty();
+    let project = empty();
     let job = project.admit(file).job;
     let kinds = job.task_groups.iter().map(|group| (&*group.name, job.kind_of(group)));
     assert_eq!(
@@ -90,6 +75,4 @@ fn global_and_replicated_services_are_one_job() {
         problems.starts_with("services.guest.deploy.mode: must be that of web"),
         "{problems}"
     );
-    project.cluster.is_upgraded = false;
-    assert!(project.problems(file).contains("only after `revoada upgrade finish`"));
 }

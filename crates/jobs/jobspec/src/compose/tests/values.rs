@@ -46,24 +46,6 @@ fn a_port_is_open_for_its_protocol_on_its_address() {
 }
 
 #[test]
-fn a_cluster_with_older_nodes_gets_nothing_that_they_would_misread() {
-    let mut project = ComposeProject::new(&[("key", "k")], &[]);
-    fs::set_permissions(project.folder.path().join("key"), fs::Permissions::from_mode(0o600)).unwrap();
-    project.cluster.is_upgraded = false;
-    assert_eq!(ports(&project, "'1:2/udp', '1:2'"), ["port1 all 1>2 both"]);
-    let widened = project.problems(&service("ports: ['127.0.0.1:1:2', '1:2/udp']"));
-    assert!(widened.contains("upgrade finish"), "{widened}");
-    let admitted = project.admit(&service(
-        "cpus: 0.5, ports: ['127.0.0.2:1:2'], volumes: ['./key:/k:ro']",
-    ));
-    for unknown in ["Protocol\":\"tcp", "HostIP", "\"cpus\"", "bind_options"] {
-        assert!(!admitted.job.text().contains(unknown), "{unknown}");
-    }
-    assert!(admitted.warns("services.a.ports: each port is open for both"));
-    assert_eq!(admitted.task("a").templates[0].perms, "0644");
-}
-
-#[test]
 fn cpus_is_a_limit_and_no_reservation() {
     let admitted = empty().admit(&service("cpus: 0.5"));
     let task = admitted.task("a");

@@ -30,23 +30,16 @@ fn a_grpc_probe_and_a_pre_stop_hook_need_no_host_access() {
 }
 
 #[test]
-fn the_startup_probe_has_its_own_time_once_all_nodes_wait_for_it() {
+fn the_startup_probe_has_its_own_time() {
     let probes = "startupProbe: {tcpSocket: {port: 80}, failureThreshold: 30}, \
         livenessProbe: {tcpSocket: {port: 80}, initialDelaySeconds: 2}";
-    let rules = |support| {
-        let job = admit_job(translate_with(&pod("", probes), support).unwrap().job, TARGET)
-            .unwrap()
-            .job;
-        let checks = job.task_groups[0].tasks[0].services[0].checks.iter();
-        Vec::from_iter(checks.map(|check| {
-            check
-                .check_restart
-                .as_ref()
-                .map(|rule| (rule.limit, rule.grace / SECOND_NS))
-        }))
-    };
-    assert_eq!(rules(PodSupport::Full), [Some((30, 10)), Some((3, 2))]);
-    assert_eq!(rules(PodSupport::BeforeUpgrade), [None, Some((3, 302))]);
+    let job = admit_job(translate(&pod("", probes)).unwrap().job, TARGET).unwrap().job;
+    let checks = job.task_groups[0].tasks[0].services[0].checks.iter();
+    let rules = checks.map(|check| {
+        let rule = check.check_restart.as_ref();
+        rule.map(|rule| (rule.limit, rule.grace / SECOND_NS))
+    });
+    assert_eq!(Vec::from_iter(rules), [Some((30, 10)), Some((3, 2))]);
 }
 
 #[test]
@@ -106,40 +99,14 @@ fn required_node_affinity_becomes_constraints() {
 }
 
 #[test]
-fn what_older_nodes_would_misread_waits_for_the_end_of_the_upgrade() {
-    let term = "{matchExpressions: [{key: a, operator: Exists}]}";
-    for (of_spec, of_container) in [
-        ("", "livenessProbe: {grpc: {port: 9000}}"),
-        ("", "lifecycle: {preStop: {sleep: {seconds: 5}}}"),
-        (CLAIM, "volumeMounts: [{name: v, mountPath: /v, subPath: a}]"),
-        (&affinity(&format!("{term}, {term}")), ""),
-    ] {
-        let error = translate_with(&pod(of_spec, of_container), PodSupport::BeforeUpgrade).unwrap_err();
-        assert!(error.to_string().contains("upgrade finish"), "{error}");
-    }
-    translate_with(&pod(&affinity(term), ""), PodSupport::BeforeUpgrade).unwrap();
-    assert!(!PodSupport::at(FeatureLevel::CONTENT).runs_kind("batch/v1", "Job"));
-}
-
-#[test]
 fn only_a_host_port_opens_a_port_and_a_probe_reaches_no_port_of_the_host() {
     let container = "ports: [{containerPort: 5432}, {containerPort: 81, hostIP: 0.0.0.0}, {containerPort: 80, hostPort: 8080}], \
         readinessProbe: {httpGet: {port: 22}}";
-    let opened = |support| {
-        let job = translate_with(&pod("", container), support).unwrap().job;
-        let network = &admit_job(job, TARGET).unwrap().job.task_groups[0].networks[0].clone();
-        Vec::from_iter(
-            network
-                .reserved_ports
-                .iter()
-                .chain(&network.dynamic_ports)
-                .map(|port| port.to),
-        )
-    };
-    assert_eq!(opened(PodSupport::Full), [80]);
-    assert_eq!(opened(PodSupport::BeforeUpgrade), [80, 22, 81, 5_432]);
-
     let mut job = translate(&pod("", container)).unwrap().job;
+    let network = admit_job(job.clone(), TARGET).unwrap().job.task_groups[0].networks[0].clone();
+    let opened = network.reserved_ports.iter().chain(&network.dynamic_ports);
+    assert_eq!(Vec::from_iter(opened.map(|port| port.to)), [80]);
+
     assert_eq!(host_options(&admit_job(job.clone(), TARGET).unwrap().job), [""; 0]);
     job["TaskGroups"][0]["Networks"][0]["Mode"] = "host".into();
     assert_eq!(host_options(&admit_job(job, TARGET).unwrap().job).len(), 1);
@@ -147,19 +114,18 @@ fn only_a_host_port_opens_a_port_and_a_probe_reaches_no_port_of_the_host() {
 
 #[test]
 fn a_host_port_opens_only_its_protocol_and_its_address() {
-    let protocol = |ports: &[&str], support| {
+    let protocol = |ports: &[&str]| {
         let ports = ports
             .iter()
             .map(|more| format!("{{containerPort: 53, hostPort: 5353, {more}}}"));
         let pod = pod("", &format!("ports: [{}]", Vec::from_iter(ports).join(", ")));
-        let job = translate_with(&pod, support).map(|translated| translated.job);
+        let job = translate(&pod).map(|translated| translated.job);
         job.map(|job| job["TaskGroups"][0]["Networks"][0]["ReservedPorts"][0]["Protocol"].clone())
     };
-    assert_eq!(protocol(&[""], PodSupport::Full), Ok(json!("tcp")));
-    assert_eq!(protocol(&["protocol: UDP"], PodSupport::Full), Ok(json!("udp")));
-    assert_eq!(protocol(&["", "protocol: UDP"], PodSupport::Full), Ok(Value::Null));
-    assert_eq!(protocol(&[""], PodSupport::BeforeUpgrade), Ok(Value::Null));
-    let widened = protocol(&["hostIP: 127.0.0.1", "protocol: UDP"], PodSupport::Full);
+    assert_eq!(protocol(&[""]), Ok(json!("tcp")));
+    assert_eq!(protocol(&["protocol: UDP"]), Ok(json!("udp")));
+    assert_eq!(protocol(&["", "protocol: UDP"]), Ok(Value::Null));
+    let widened = protocol(&["hostIP: 127.0.0.1", "protocol: UDP"]);
     assert!(
         widened
             .unwrap_err()
@@ -173,7 +139,7 @@ fn a_claim_of_the_class_mirrored_becomes_a_mirrored_volume() {
     let resource = pod(CLAIM, "volumeMounts: [{name: v, mountPath: /d}]");
     let translated = |claim: &str| {
         let referenced = PodJob::references(&resource).into_iter().map(|one| (one, yaml(claim)));
-        let job = job_of_resource(&resource, &referenced.collect(), PodSupport::Full);
+        let job = job_of_resource(&resource, &referenced.collect());
         job.map(|job| job.job["TaskGroups"][0]["Meta"]["revoada.mirrors"].clone())
     };
     let claim = "{metadata: {name: data, annotations: {revoada.dev/copies: '3'}}, \
