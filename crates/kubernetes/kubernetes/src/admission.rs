@@ -17,7 +17,6 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use revoada_core::FeatureLevel;
 use revoada_core::limits;
 use revoada_net::tls::{CertificateFiles, ServerTls, TlsRules};
 use serde_json::{Value, json};
@@ -168,15 +167,8 @@ impl BindingReviewer {
     }
 }
 
-/// Makes the API servers ask, once all nodes can answer. Returns false if that has to wait.
-pub(super) async fn register(
-    host: &KubernetesHost,
-    api: &KubernetesClient,
-    authorities: &str,
-) -> Result<bool, KubernetesClientError> {
-    if host.consensus.read(|state| state.feature_level()) < FeatureLevel::FENCES {
-        return Ok(false);
-    }
+/// Makes the API servers ask.
+pub(super) async fn register(api: &KubernetesClient, authorities: &str) -> Result<(), KubernetesClientError> {
     fencing::permit(api).await?;
     let rule = json!({
         "apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": ["pods/binding"],
@@ -198,7 +190,7 @@ pub(super) async fn register(
         &configuration,
     )
     .await?;
-    Ok(true)
+    Ok(())
 }
 
 #[cfg(test)]

@@ -24,8 +24,7 @@ use revoada_core::error::ErrorKind;
 use revoada_core::limits;
 use revoada_mesh::consensus::{Consensus, ProposeError};
 use revoada_mesh::runtime::Runtime;
-use revoada_node::subsystem::{LeaderRefusal, SubsystemRequest};
-use revoada_store::admin::kubernetes::{KUBERNETES_NODES_PATH, PodsLeft};
+use revoada_node::subsystem::SubsystemRequest;
 use serde::{Deserialize, Serialize};
 use tower::ServiceExt as _;
 
@@ -147,36 +146,6 @@ impl KubernetesHost {
             uri: uri.to_owned(),
         };
         route(for_nodes(self), call).await
-    }
-
-    /// Evicts the Pods of a node, and returns those that are left. A node without the keys asks the leader, which happens
-    /// while that runs an older version.
-    pub(super) async fn evict_pods_with_keys(&self, node: NodeId) -> Result<PodsLeft, LeaderRefusal> {
-        let Some(leader) = self.holder_of_keys() else {
-            let left = self.evict_pods(&node.to_string()).await;
-            return left.map_err(|error| LeaderRefusal::new(routes::kind_of(&error), error.to_string()));
-        };
-        let uri = format!("{KUBERNETES_NODES_PATH}/{node}/empty");
-        let answer = self
-            .pass_on(leader, &Method::POST, &uri, limits::FORWARDED_CALL_TIMEOUT)
-            .await;
-        let (head, body) = apart(answer).await;
-        if let (200, Ok(left)) = (head.status, serde_json::from_slice(&body)) {
-            return Ok(left);
-        }
-        let failure: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
-        let why = failure["error"]["message"]
-            .as_str()
-            .unwrap_or("the leader cannot evict the Pods");
-        let is_final = head.status == ErrorKind::Conflict.http_status();
-        Err(LeaderRefusal::new(
-            if is_final {
-                ErrorKind::Conflict
-            } else {
-                ErrorKind::Unavailable
-            },
-            why,
-        ))
     }
 
     /// Forwards a call to another node.

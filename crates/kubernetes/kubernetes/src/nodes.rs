@@ -108,7 +108,8 @@ async fn keep_once(host: &KubernetesHost, kept: &mut Option<NodeObjectUpdater>) 
     }
     keep_dns(host, &mut updater).await?;
     if !updater.can_fence {
-        updater.can_fence = admission::register(host, &updater.api, &updater.authorities).await?;
+        admission::register(&updater.api, &updater.authorities).await?;
+        updater.can_fence = true;
     }
     let roles = host.consensus.read(|state| state.roles().clone());
     let answered = requests::answer(&updater.api, &updater.authority, &roles, host.now()).await?;

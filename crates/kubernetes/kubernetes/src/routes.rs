@@ -23,14 +23,9 @@ use crate::key_store;
 pub(super) fn routes(host: Arc<KubernetesHost>) -> Router {
     Router::new()
         .route(KUBECONFIG_PATH, get(kubeconfig))
-        .route(&format!("{KUBERNETES_NODES_PATH}/{{node}}/empty"), post(empty))
         .route(&format!("{KUBERNETES_NODES_PATH}/{{node}}/open"), post(open))
         .merge(certs::routes())
         .with_state(host)
-}
-
-async fn empty(State(host): State<Arc<KubernetesHost>>, Path(node): Path<String>) -> Response {
-    left(host.evict_pods(&node).await)
 }
 
 async fn open(State(host): State<Arc<KubernetesHost>>, Path(node): Path<String>) -> Response {

@@ -100,16 +100,10 @@ impl Subsystem for KubernetesSubsystem {
         let Some(running) = self.running.as_ref().filter(|_| departure == Departure::Drain) else {
             return Ok(Vec::new());
         };
-        let left = running
-            .host
-            .evict_pods_with_keys(node)
-            .await
-            .map_err(|LeaderRefusal { kind, why }| {
-                LeaderRefusal::new(
-                    kind,
-                    format!("{why}; `revoada drain --keep-pods` leaves the Pods on the node"),
-                )
-            })?;
+        let left = running.host.evict_pods(&node.to_string()).await.map_err(|error| {
+            let why = format!("{error}; `revoada drain --keep-pods` leaves the Pods on the node");
+            LeaderRefusal::new(crate::routes::kind_of(&error), why)
+        })?;
         let blocker = |what| DepartureBlocker {
             subsystem: self.name().to_owned(),
             what,

@@ -44,10 +44,6 @@ async fn operate(
             ErrorKind::NotFound,
             format!("there is no operation {operation:.40?}"),
         ));
-    } else if !node.is_upgraded() {
-        let message = "the cluster can have an ingress only after its upgrade is finished: upgrade all nodes, and run \
-                       `revoada upgrade finish`";
-        return Err(IngressFailure::new(ErrorKind::Unsupported, message));
     }
     let body = read_within(body, SETTINGS_BYTES_MAX, ANSWER_WAIT_MAX).await;
     node.ask_leader(&operation, body.map_err(|error| IngressFailure::invalid(&error))?)
@@ -66,9 +62,6 @@ async fn status(
     Extension(caller): Extension<AuthenticatedCaller>,
     Query(parameters): Query<StatusParameters>,
 ) -> Result<Json<IngressStatus>, IngressFailure> {
-    if !node.is_upgraded() {
-        return Ok(Json(IngressStatus::default()));
-    }
     if parameters.probe {
         Box::pin(node.firewall.test_all()).await;
     }

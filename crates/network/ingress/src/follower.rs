@@ -20,7 +20,7 @@ impl IngressNode {
         let mut status = self.serving.status();
         let mut pauses = Backoff::new(VIEW_PAUSE, REPORT_INTERVAL / 4);
         loop {
-            let Some(leader) = self.parts.roster.leader().filter(|_| self.is_upgraded()) else {
+            let Some(leader) = self.parts.roster.leader() else {
                 sleep(LEADER_POLL_INTERVAL).await;
                 continue;
             };

@@ -91,7 +91,7 @@ async fn newest(followed: &mut watch::Receiver<Option<FollowedKubernetes>>) -> K
 impl IngressNode {
     /// Serves the Ingresses and Services of Kubernetes until the term ends, the ingress is switched, or a commit fails.
     pub(crate) async fn follow_kubernetes(&self, api: &dyn KubernetesApi, options: &KubernetesTrafficOptions) {
-        let leading = || self.leading.0.borrow().clone().filter(|_| self.is_upgraded());
+        let leading = || self.leading.0.borrow().clone();
         let leader = loop {
             match leading() {
                 Some(leader) => break leader,

@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use revoada_core::FeatureLevel;
 use revoada_jobs::JobsService;
 use revoada_rpc::{NodeRoster, NodeRpc};
 use revoada_store::{Keyspace, StoreBackend};
@@ -15,9 +14,6 @@ use crate::floating::FloatingAddress;
 use crate::message::VersionedView;
 use crate::serving::IngressServing;
 use crate::term::LeaderSlot;
-
-/// The feature level from which a cluster can have an ingress.
-const INGRESS: FeatureLevel = FeatureLevel::up_to(7);
 
 /// The parts of a node that the ingress needs, beside those of every subsystem.
 pub struct IngressParts {
@@ -39,7 +35,6 @@ pub(crate) struct IngressNode {
     pub has_kubernetes: bool,
     pub rpc: NodeRpc,
     pub keyspace: Arc<dyn Keyspace>,
-    pub feature_level: Box<dyn Fn() -> FeatureLevel + Send + Sync>,
     pub clock_ms: Arc<dyn Fn() -> u64 + Send + Sync>,
     pub serving: IngressServing,
     pub certificates: IngressCertificates,
@@ -52,11 +47,6 @@ pub(crate) struct IngressNode {
 }
 
 impl IngressNode {
-    /// Returns true if all nodes know the ingress. A node that does not replicate the log learns that from its leader.
-    pub fn is_upgraded(&self) -> bool {
-        self.parts.jobs.is_leader_upgraded() || (self.feature_level)() >= INGRESS
-    }
-
     /// Returns true if all trusted nodes are on one machine and use its loopback addresses, as those of `revoada up` do.
     pub fn is_local(&self) -> bool {
         let roster = &self.parts.roster;

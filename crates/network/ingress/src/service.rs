@@ -35,7 +35,7 @@ impl IngressService {
             program: parts.program.clone(),
             shares_ports: node.member.address().get().ip().is_loopback(),
         });
-        let (keyspace, leading) = (node.keyspace.clone(), LeaderSlot::default());
+        let leading = LeaderSlot::default();
         let edge = EdgeParts {
             demand: Arc::new(leading.clone()),
             roster: parts.roster.clone(),
@@ -53,7 +53,6 @@ impl IngressService {
             parts,
             rpc: node.rpc.clone(),
             keyspace: node.keyspace.clone(),
-            feature_level: Box::new(move || keyspace.feature_level()),
             clock_ms: node.clock_ms.clone(),
             serving,
             leading,

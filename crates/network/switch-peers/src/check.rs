@@ -114,10 +114,6 @@ pub(crate) async fn run(
     ports: Option<&dyn PortChecks>,
     only: Option<&str>,
 ) -> Result<NetworkCheck, Failure> {
-    if !(node.is_supported)() {
-        let message = "containers get their network when the upgrade is complete: run `revoada upgrade finish`";
-        return Err(Failure::invalid(message));
-    }
     let members = members(node);
     match only {
         Some(name) if members.iter().all(|member| member.name != name) => {

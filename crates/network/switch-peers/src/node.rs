@@ -25,8 +25,6 @@ pub struct NetworkSettings {
     pub is_trusted: bool,
     /// Returns the address under which other nodes reach it.
     pub address: Box<dyn Fn() -> SocketAddr + Send + Sync>,
-    /// Returns false while the cluster may have nodes of a version without switches.
-    pub is_supported: Box<dyn Fn() -> bool + Send + Sync>,
 }
 
 impl NetworkSettings {

@@ -128,7 +128,6 @@ pub(crate) async fn announce(node: &NetworkSettings) {
         told = NodeProblems::of(node, &status.borrow());
         let mut listeners: BTreeSet<_> = node.roster.trusted().into_iter().take(LISTENERS_MAX).collect();
         listeners.extend(node.roster.leader());
-        listeners.retain(|_| (node.is_supported)());
         listeners.extend(node.is_trusted.then(|| node.rpc.me()));
         let tell = |to| call::<()>(node, peer_id(to), NetworkCall::Problems(told.clone()));
         join_all(listeners.iter().map(tell)).await;

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use revoada_content::ContentService;
-use revoada_core::FeatureLevel;
 use revoada_core::error::ErrorKind;
 use revoada_jobs::{JobsLeader, JobsService};
 use revoada_restic::{Restic, ResticRepository};
@@ -18,9 +17,6 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::{BackupFailure, BackupProgress};
-
-/// The feature level from which clusters store the settings of backups.
-const BACKUPS: FeatureLevel = FeatureLevel::up_to(7);
 /// The interval at which a node looks whether it leads, and whether a backup is due.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest wait for a leader, and for its first term as the leader of the jobs.
@@ -50,7 +46,6 @@ pub(crate) struct BackupNode {
     pub cluster_name: String,
     /// The beginning of the cluster's digest.
     pub cluster: String,
-    pub feature_level: Box<dyn Fn() -> FeatureLevel + Send + Sync>,
     pub clock_ms: Arc<dyn Fn() -> u64 + Send + Sync>,
     /// Held by each operation that changes the repository or the cluster. A prune must not meet a restore.
     pub turn: Mutex<()>,
@@ -79,15 +74,6 @@ impl BackupNode {
 
     pub fn leads(&self) -> bool {
         self.parts.roster.leader() == Some(self.rpc.me())
-    }
-
-    pub fn require_level(&self) -> Result<(), BackupFailure> {
-        let message = "the cluster makes and restores such backups only after its upgrade is finished: upgrade all nodes, and \
-                       run `revoada upgrade finish`";
-        match (self.feature_level)() >= BACKUPS {
-            true => Ok(()),
-            false => Err(BackupFailure::new(ErrorKind::Unsupported, message)),
-        }
     }
 
     /// Runs an operation, and drops it if this node stops or no longer leads.
@@ -131,7 +117,6 @@ impl BackupNode {
         while Instant::now() < deadline {
             if let Some(leader) = jobs.leading()
                 && let Ok(state) = leader.cluster().newest().await
-                && state.records_volumes()
             {
                 return Ok(Some((leader, state)));
             }

@@ -145,7 +145,6 @@ async fn answer(node: Arc<BackupNode>, request: Request) -> Result<Response, Bac
     if !node.leads() {
         return Ok(StatusCode::MISDIRECTED_REQUEST.into_response());
     }
-    node.require_level()?;
     let progress = ProgressReporter::default();
     let steps = progress.0.subscribe();
     let mut running = tokio::spawn(async move {

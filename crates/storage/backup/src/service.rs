@@ -23,7 +23,6 @@ pub struct BackupService(pub(crate) Arc<BackupNode>);
 impl BackupService {
     /// Makes it, and answers the calls of other nodes from now on.
     pub fn new(node: &SubsystemContext<'_>, parts: BackupParts) -> Self {
-        let keyspace = node.keyspace.clone();
         let node = Arc::new(BackupNode {
             parts,
             rpc: node.rpc.clone(),
@@ -31,7 +30,6 @@ impl BackupService {
             access: node.access.clone(),
             cluster_name: node.cluster_file.declaration().name().to_string(),
             cluster: node.cluster_file.digest().to_string().chars().take(16).collect(),
-            feature_level: Box::new(move || keyspace.feature_level()),
             clock_ms: node.clock_ms.clone(),
             turn: Mutex::default(),
             stopping: CancellationToken::new(),

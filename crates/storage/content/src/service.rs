@@ -31,14 +31,13 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use revoada_attest::NodeId;
-use revoada_core::FeatureLevel;
 use revoada_core::declaration::ContentStrategy;
 use revoada_core::error::ErrorKind;
 use revoada_core::keyspace::{KeyRange, RangeQuery, Revision, TxnOp};
@@ -72,8 +71,6 @@ pub struct ContentSettings {
     pub peers: Arc<dyn ContentPeers>,
     /// The work that needs images.
     pub needs: Arc<dyn ContentNeeds>,
-    /// The cluster's feature level as far as this node has applied the log. That of a node that does not replicate is old.
-    pub feature_level: Arc<dyn Fn() -> FeatureLevel + Send + Sync>,
     /// The time, in milliseconds since 1970.
     pub clock_ms: WallClock,
 }
@@ -86,8 +83,6 @@ struct ContentServiceParts {
     settings: ContentSettings,
     store: BlobStore,
     exchange: BlobExchange,
-    /// The leader has reported a feature level with content. Levels never fall.
-    has_level: AtomicBool,
     /// This node did not replicate at its last read.
     was_left_out: AtomicBool,
     /// The blobs on this disk that have no record, each with the time at which a read first showed that.
@@ -115,7 +110,6 @@ impl ContentService {
             exchange: BlobExchange::new(store.clone(), settings.peers.clone()),
             settings,
             store,
-            has_level: AtomicBool::new(false),
             was_left_out: AtomicBool::new(false),
             orphans: Mutex::default(),
             suspects: Mutex::default(),
@@ -139,27 +133,6 @@ impl ContentService {
     /// Serves a connection of another node until it ends.
     pub async fn serve(&self, peer: NodeId, frames: Box<dyn FramedStream>) {
         self.0.exchange.serve(peer, frames).await;
-    }
-
-    /// Returns an error while the cluster's feature level is too low for content.
-    pub async fn require_level(&self) -> Result<(), ContentError> {
-        if self.0.has_level.load(Ordering::Relaxed) || (self.0.settings.feature_level)() >= FeatureLevel::CONTENT {
-            return Ok(());
-        }
-        if !self.0.settings.keyspace.is_current() {
-            let Some(records) = self.read_at_leader(&[]).await else {
-                let message = "the leader does not report the cluster's feature level: there is none, or it runs a \
-                               version before 0.7.0; see `revoada status`";
-                return Err(ContentError::new(ErrorKind::Unavailable, message));
-            };
-            if records.feature_level >= FeatureLevel::CONTENT.number() {
-                self.0.has_level.store(true, Ordering::Relaxed);
-                return Ok(());
-            }
-        }
-        let message = "the cluster cannot share images and files until its upgrade is finished: upgrade all nodes, and \
-                       run `revoada upgrade finish`";
-        Err(ContentError::new(ErrorKind::Unsupported, message))
     }
 
     /// Returns the declared settings.
@@ -212,7 +185,6 @@ impl ContentService {
     /// Commits a change. Returns false if one of its records has changed since it was read.
     fn apply(&self, change: ContentChange) -> BoxFuture<'_, Result<bool, ContentError>> {
         Box::pin(async move {
-            self.require_level().await?;
             let (_, answer) = self.0.settings.keyspace.txn(change.into_txn()).await?;
             Ok(answer.succeeded)
         })

@@ -34,7 +34,6 @@ impl RegistryState {
         call: &RegistryCall,
         body: &mut PacedBody,
     ) -> RegistryAnswer {
-        self.content.require_level().await?;
         let (name, route) = match call.route()? {
             RegistryRoute::Repository(name, route) => (name, route),
             _ if !call.reads() => return Err(call.wrong_method()),

@@ -106,9 +106,8 @@ impl EngineLogins {
     /// Makes a token for a caller. Root on a node, who has no credential, gets one of `operator`.
     ///
     /// # Errors
-    /// The cluster has no content yet or no quorum, or the token of `operator` is needed and was revoked.
+    /// The cluster has no quorum, or the token of `operator` is needed and was revoked.
     pub async fn issue(&self, caller: &AuthenticatedCaller, port: u16) -> Result<IssuedEngineToken, ContentError> {
-        self.content.require_level().await?;
         if self.key().await?.is_none() {
             let key = Bytes::copy_from_slice(&self.random()?);
             self.content.replace_record(KEY_RECORD, 0, Some(key)).await?;

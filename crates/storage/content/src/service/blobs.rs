@@ -24,10 +24,7 @@ use crate::{BlobInfo, BlobStream, BlobWriter, ContentAddress, ContentError, Imag
 impl ContentService {
     /// Begins a blob of at most the declared size.
     pub fn writer(&self) -> BoxFuture<'_, Result<BlobWriter, ContentError>> {
-        Box::pin(async move {
-            self.require_level().await?;
-            self.0.store.writer(self.strategy().blob_bytes_max()).await
-        })
+        Box::pin(self.0.store.writer(self.strategy().blob_bytes_max()))
     }
 
     /// Ends a blob, and returns when two nodes have it and it is recorded. It stays for at least an hour without a reference.

@@ -7,7 +7,6 @@ use std::collections::BTreeSet;
 
 use revoada_attest::NodeId;
 use revoada_core::error::ErrorKind;
-use serde::Serialize;
 
 use super::limits::RECORDS_PAGE;
 use super::reader::page_of;
@@ -17,7 +16,7 @@ use super::{ContentService, keys};
 use crate::ContentError;
 
 /// The blobs that only certain nodes can serve.
-#[derive(Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Debug, Default, PartialEq, Eq)]
 pub struct LastCopiesCount {
     /// Their number.
     pub blobs: u64,

@@ -22,13 +22,14 @@ use crate::ContentError;
 /// The answer to a list of [`RangeQuery`]; both are CBOR.
 #[derive(Serialize, Deserialize)]
 pub(super) struct LeaderRecords {
+    /// Nodes of 0.8.0 require it, and serve no content until it has reached them.
     pub feature_level: u32,
     /// The entries of each range.
     pub ranges: Vec<Vec<KeyEntry>>,
 }
 
 /// Answers the request of [`ContentPeers::ask_leader`](crate::ContentPeers::ask_leader). The answer is empty after a failure.
-pub async fn answer_record_read(keyspace: &dyn Keyspace, level: FeatureLevel, request: &[u8]) -> Bytes {
+pub async fn answer_record_read(keyspace: &dyn Keyspace, request: &[u8]) -> Bytes {
     let answer = async {
         let queries: Vec<RangeQuery> = cbor4ii::serde::from_slice(request).ok()?;
         let is_ours = |query: &RangeQuery| match &query.range {
@@ -38,7 +39,7 @@ pub async fn answer_record_read(keyspace: &dyn Keyspace, level: FeatureLevel, re
         queries.iter().all(is_ours).then_some(())?;
         let view = keyspace.view(Consistency::Linearizable).await.ok()?;
         let records = LeaderRecords {
-            feature_level: level.number(),
+            feature_level: FeatureLevel::OLDEST_SERVED.number(),
             ranges: read_view(&view, &queries).ok()?,
         };
         cbor4ii::serde::to_vec(Vec::new(), &records).ok()
@@ -102,7 +103,7 @@ impl ContentService {
     }
 
     /// Returns the leader's answer, if it gives one.
-    pub(super) async fn read_at_leader(&self, queries: &[RangeQuery]) -> Option<LeaderRecords> {
+    async fn read_at_leader(&self, queries: &[RangeQuery]) -> Option<LeaderRecords> {
         let request = cbor4ii::serde::to_vec(Vec::new(), &queries).ok()?;
         let answer = self.peers().ask_leader(request.into()).await?;
         let records: LeaderRecords = cbor4ii::serde::from_slice(&answer).ok()?;

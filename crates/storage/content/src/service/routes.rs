@@ -9,7 +9,6 @@
 //! | `PUT` `DELETE /files/{file}/pin` | pin, unpin | `update` |
 //! | `DELETE /files/{file}` | remove; by one of several names, only that name | `delete` |
 //! | `GET /images?after=` | a page of the tags | `list` on `images`, by namespace |
-//! | `GET /last-copies?nodes=A,B` | count the blobs that only these nodes have | `delete` on `nodes` |
 //!
 //! A file is one request, streamed in both directions. Rejected: uploads in parts, as in the registry, which `curl -T` could
 //! not send.
@@ -46,7 +45,6 @@ impl ContentService {
             .route("/v1/content/files/{file}/data", get(download))
             .route("/v1/content/files/{file}/pin", put(pin).delete(unpin))
             .route("/v1/content/images", get(list_images))
-            .route("/v1/content/last-copies", get(last_copies))
             .with_state(self.clone())
     }
 }
@@ -118,7 +116,6 @@ impl ContentCaller {
 struct ContentParameters {
     after: String,
     name: Option<String>,
-    nodes: String,
     pin: Option<bool>,
     size_bytes: Option<u64>,
 }
@@ -147,13 +144,6 @@ async fn list_images(State(service): State<ContentService>, caller: ContentCalle
         })
     };
     Ok(Json(service.list_images(&parameters(query)?.after, &is_visible).await?).into_response())
-}
-
-async fn last_copies(State(service): State<ContentService>, caller: ContentCaller, query: ContentQuery) -> RouteAnswer {
-    let removal = AccessRequest::of_cluster(AccessVerb::Delete, cluster_resource::NODES);
-    caller.0.require(&removal).await?;
-    let nodes = parameters(query)?.nodes;
-    Ok(Json(service.last_copies(&nodes.split(',').collect::<Vec<_>>()).await?).into_response())
 }
 
 async fn describe(State(service): State<ContentService>, caller: ContentCaller, file: FileSegment) -> RouteAnswer {

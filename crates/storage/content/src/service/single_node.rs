@@ -7,7 +7,6 @@ use std::time::UNIX_EPOCH;
 
 use async_trait::async_trait;
 use revoada_attest::NodeId;
-use revoada_core::FeatureLevel;
 use revoada_core::declaration::ContentStrategy;
 use revoada_core::timestamp::milliseconds;
 use revoada_mesh::transport::FramedStream;
@@ -65,7 +64,6 @@ impl ContentService {
             keyspace,
             peers: Arc::new(OnlyNode),
             needs: Arc::new(OnlyNode),
-            feature_level: Arc::new(|| FeatureLevel::NEWEST),
             clock_ms: Arc::new(|| milliseconds(UNIX_EPOCH.elapsed().unwrap_or_default())),
         })
         .await

@@ -12,7 +12,6 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use revoada_attest::NodeId;
-use revoada_core::FeatureLevel;
 use revoada_core::declaration::ContentStrategy;
 use revoada_core::error::ErrorKind;
 use revoada_core::keyspace::{KeyRange, KeyspaceOperation, KeyspaceOutcome, KeyspaceView, RangeQuery, Revision, space};
@@ -108,7 +107,7 @@ impl ContentPeers for FakeCluster {
         if *self.has_no_leader.lock() {
             return None;
         }
-        Some(answer_record_read(&self.keyspace, FeatureLevel::CONTENT, &request).await)
+        Some(answer_record_read(&self.keyspace, &request).await)
     }
 
     async fn connect(&self, _: NodeId) -> io::Result<Box<dyn FramedStream>> {
@@ -135,7 +134,7 @@ impl NodeUnderTest {
     async fn start(retention: Duration) -> Self {
         let (folder, cluster) = (tempfile::tempdir().unwrap(), Arc::new(FakeCluster::default()));
         *cluster.needed.lock() = Some(Vec::new());
-        let (level, clock) = (cluster.clone(), cluster.clone());
+        let clock = cluster.clone();
         let settings = ContentSettings {
             folder: folder.path().join("content"),
             strategy: ContentStrategy {
@@ -145,10 +144,6 @@ impl NodeUnderTest {
             keyspace: cluster.clone(),
             peers: cluster.clone(),
             needs: cluster.clone(),
-            feature_level: Arc::new(move || match *level.is_left_out.lock() {
-                true => FeatureLevel::FIRST,
-                false => FeatureLevel::CONTENT,
-            }),
             clock_ms: Arc::new(move || {
                 milliseconds(UNIX_EPOCH.elapsed().unwrap()) + clock.ahead_ms.load(Ordering::Relaxed)
             }),

@@ -51,10 +51,10 @@ async fn a_read_at_the_leader_keeps_its_bytes_and_reaches_only_content() {
     let request = b"\x81\xa2ak\xa1ap\x49\0content/al\x01";
     let own = cbor4ii::serde::to_vec(Vec::new(), &&[page_of(keys::of(""), None, 1)][..]).unwrap();
     assert_eq!(own, request);
-    let answer = answer_record_read(&keyspace, FeatureLevel::CONTENT, request).await;
-    assert_eq!(&answer[..], b"\xa2\x6dfeature_level\x06\x66ranges\x81\x80");
+    let answer = answer_record_read(&keyspace, request).await;
+    assert_eq!(&answer[..], b"\xa2\x6dfeature_level\x07\x66ranges\x81\x80");
     assert!(cbor4ii::serde::from_slice::<LeaderRecords>(&answer).is_ok());
-    let foreign = answer_record_read(&keyspace, FeatureLevel::CONTENT, b"\x81\xa1ak\xa1ap\x41e").await;
+    let foreign = answer_record_read(&keyspace, b"\x81\xa1ak\xa1ap\x41e").await;
     assert!(foreign.is_empty());
 }
 
@@ -131,7 +131,6 @@ async fn a_node_that_does_not_replicate_reads_the_newest_tag_without_a_log_entry
         let manifest = node.manifest(content, &["layer"]).await;
         node.put(&["1"], &manifest).await;
         let before = node.log_entries();
-        node.service.require_level().await.unwrap();
         assert!(node.service.linked("shop", manifest.blobs[0]).await.unwrap().is_some());
         assert_eq!(node.service.manifest("shop", &tag("1")).await.unwrap(), Some(manifest));
         sweeper::sweep(&node.service).await.unwrap();
