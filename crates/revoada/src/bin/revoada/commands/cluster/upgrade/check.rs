@@ -1,12 +1,15 @@
-//! `upgrade --check`: finds out with the new program whether the running cluster can be upgraded to it.
+//! `upgrade --check`: finds out with the new program whether the running cluster can be upgraded to it, and how.
 
 use std::path::PathBuf;
 
 use revoada::client::Client;
+use revoada::client::nomad::NomadRequest;
 use revoada::node::config::NodeConfig;
-use revoada::node::program_upgrade::version_order;
 use revoada_core::FeatureLevel;
-use revoada_core::error::ErrorChain;
+use revoada_core::declaration::FaceKind;
+use revoada_core::error::{ErrorChain, ErrorKind};
+use revoada_core::feature_level::{OLDEST_SERVED_VERSION, is_too_old, version_order};
+use revoada_scheduler::NetworkSummary;
 use revoada_store::HealthCheck;
 use revoada_store::admin::ClusterStatus;
 use serde::Serialize;
@@ -14,6 +17,7 @@ use serde::Serialize;
 use super::super::declare::read_reported;
 use super::super::health::table;
 use super::VERSION;
+use crate::commands::apps::job::api;
 use crate::connect::{CommandContext, FoundLocalCluster, RespondingNode};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::output::OutputDevice;
@@ -28,7 +32,10 @@ struct UpgradeReadiness {
     version: &'static str,
     /// Every node runs that version.
     upgraded: bool,
+    /// The nodes can get that version one by one now.
     ready: bool,
+    /// The cluster is too old for that. All its nodes have to stop, or it takes the release before first.
+    needs_stop: bool,
     checks: Vec<HealthCheck>,
     /// Consequences for clients, and things that nothing has checked.
     warnings: Vec<String>,
@@ -42,7 +49,7 @@ pub async fn run(context: &CommandContext) -> CommandOutcome {
         return check_untrusted(context);
     }
     let RespondingNode { client, status } = context.find().await?;
-    let mut checks = vec![feature_level(&status), former_upgrade(&status)];
+    let mut checks = vec![feature_level(&status), former_upgrade(&status), old_nodes(&status)];
     // A degraded cluster or a full disk counts more while nodes restart.
     checks.extend(client.health().await?.checks);
     checks.push(declaration_in_force(&client).await?);
@@ -50,7 +57,13 @@ pub async fn run(context: &CommandContext) -> CommandOutcome {
     if !files.is_empty() {
         checks.push(configuration(&files));
     }
-    let readiness = UpgradeReadiness::of(&status, checks, &files);
+    let mut readiness = UpgradeReadiness::of(&status, checks, &files);
+    if status.cluster.api == FaceKind::Nomad.name() && !readiness.upgraded && !readiness.needs_stop {
+        readiness.warnings.extend(match read_network(context).await {
+            Ok(network) => restarted_replicas(&network),
+            Err(error) => Some(format!("the replicas were not checked: {}", error.failure.message)),
+        });
+    }
     let device = context.out.device();
     context.out.value(&readiness, || readiness.render(device))?;
     Ok(CommandExit::of_answer(readiness.ready))
@@ -62,6 +75,7 @@ fn check_untrusted(context: &CommandContext) -> CommandOutcome {
     let readiness = UpgradeReadiness {
         version: VERSION,
         upgraded: false,
+        needs_stop: false,
         ready: checks.iter().all(|check| check.ok),
         checks,
         warnings: vec!["this node is untrusted, so only its configuration was checked".to_owned()],
@@ -80,14 +94,22 @@ impl UpgradeReadiness {
         let upgraded = has_trusted && untrusted.all(|version| version_order(version) >= version_order(VERSION));
         let ready = checks.iter().all(|check| check.ok);
         let newer = trusted().find(|version| version_order(version) > version_order(VERSION));
+        let needs_stop = is_below_oldest_served(status);
         let verdict = match (newer, upgraded, ready) {
             (Some(newer), ..) => format!("nodes run {newer}, which is newer than this program, {VERSION}\n"),
+            _ if needs_stop => format!(
+                "this cluster cannot be upgraded to {VERSION} node by node; there are two ways:\n\
+                 - upgrade it to {OLDEST_SERVED_VERSION}, and run `revoada upgrade finish` first;\n\
+                 - or make a backup, stop all nodes, and start them with {VERSION}: that cannot be undone\n"
+            ),
             (_, true, _) => format!("every node already runs {VERSION}\n"),
             _ if has_trusted => {
                 format!("every trusted node already runs {VERSION}: `revoada upgrade status` shows the others\n")
             }
             (.., true) => {
-                format!("the cluster can be upgraded to {VERSION}: `revoada upgrade status` shows the first node\n")
+                format!(
+                    "the cluster can be upgraded to {VERSION} node by node: `revoada upgrade status` shows the first\n"
+                )
             }
             (.., false) => format!("fix this before you upgrade to {VERSION}\n"),
         };
@@ -95,6 +117,7 @@ impl UpgradeReadiness {
             version: VERSION,
             upgraded,
             ready,
+            needs_stop,
             verdict,
             warnings: if upgraded {
                 Vec::new()
@@ -141,12 +164,65 @@ fn check(name: &str, problem: Option<String>, good: impl Into<String>) -> Health
     }
 }
 
+fn is_below_oldest_served(status: &ClusterStatus) -> bool {
+    status.cluster.feature_level < FeatureLevel::OLDEST_SERVED.number()
+}
+
 fn feature_level(status: &ClusterStatus) -> HealthCheck {
-    let (level, newest) = (status.cluster.feature_level.unwrap_or(0), FeatureLevel::NEWEST.number());
-    let problem = (level > newest).then(|| {
-        format!("the cluster has feature level {level}, and {VERSION} supports up to {newest}: use a newer version")
-    });
+    let (level, oldest, newest) = (
+        status.cluster.feature_level,
+        FeatureLevel::OLDEST_SERVED,
+        FeatureLevel::NEWEST,
+    );
+    let problem = if level > newest.number() {
+        Some(format!("{VERSION} supports up to {newest}: use a newer version"))
+    } else {
+        is_below_oldest_served(status).then(|| format!("an upgrade node by node needs {oldest}"))
+    };
+    let problem = problem.map(|problem| format!("the cluster has feature level {level}, and {problem}"));
     check("feature-level", problem, format!("{level} of {newest}"))
+}
+
+/// Names the nodes that this version refuses. The feature level rises without the untrusted ones, so it does not reveal them.
+fn old_nodes(status: &ClusterStatus) -> HealthCheck {
+    let trusted = status.nodes.iter().map(|node| (&node.name, &node.version));
+    let untrusted = status.untrusted.iter().map(|node| (&node.name, &node.version));
+    let old: Vec<String> = trusted
+        .chain(untrusted)
+        .filter(|(_, version)| !version.is_empty() && is_too_old(version))
+        .map(|(name, version)| format!("{name} ({version})"))
+        .collect();
+    let problem = (!old.is_empty()).then(|| {
+        let old = old.join(", ");
+        format!("{VERSION} refuses these nodes until they run {OLDEST_SERVED_VERSION} or newer: {old}")
+    });
+    check(
+        "versions",
+        problem,
+        format!("no node is known to be older than {OLDEST_SERVED_VERSION}"),
+    )
+}
+
+async fn read_network(context: &CommandContext) -> Result<NetworkSummary, CliError> {
+    let request = NomadRequest::get(&["revoada", "network"]).with("namespace", "*");
+    serde_json::from_value(api::call(context, &request).await?.body)
+        .map_err(|error| CliError::because(ErrorKind::Unsupported, "cannot read the leader's answer", &error))
+}
+
+/// Names the replicas that the upgrade may restart. The cluster has no record of the version that has started a replica, but
+/// an older one than [`OLDEST_SERVED_VERSION`] gave it no address.
+fn restarted_replicas(network: &NetworkSummary) -> Option<String> {
+    let without_address = network.allocations.iter().filter(|one| one.address.is_none());
+    let names: Vec<String> = without_address
+        .map(|one| format!("{}/{} on {}", one.namespace, one.name, one.node))
+        .collect();
+    (!names.is_empty()).then(|| {
+        format!(
+            "these replicas have no address, and those that a version before {OLDEST_SERVED_VERSION} has started restart \
+             when their node gets {VERSION}: {}",
+            names.join(", ")
+        )
+    })
 }
 
 /// Two upgrades at once would leave open to which version a node can go back.
@@ -238,6 +314,54 @@ mod tests {
             "{text}"
         );
         assert!(!text.contains("warning"), "{text}");
+    }
+
+    #[test]
+    fn a_cluster_below_the_oldest_served_level_gets_both_ways() {
+        let mut status = example();
+        for (level, needs_stop) in [(0, true), (6, true), (7, false)] {
+            status.cluster.feature_level = level;
+            let readiness = UpgradeReadiness::of(&status, vec![feature_level(&status)], &[]);
+            assert_eq!((readiness.needs_stop, readiness.ready), (needs_stop, !needs_stop));
+            for way in ["upgrade it to 0.8.0", "stop all nodes"] {
+                assert_eq!(readiness.verdict.contains(way), needs_stop, "{}", readiness.verdict);
+            }
+        }
+    }
+
+    #[test]
+    fn the_nodes_that_this_version_refuses_are_named() {
+        let mut status = example();
+        status
+            .nodes
+            .iter_mut()
+            .for_each(|node| node.version = "0.8.0".to_owned());
+        status.untrusted = vec![untrusted("u-1", "0.8.0"), untrusted("u-2", "")];
+        assert!(old_nodes(&status).ok);
+        status.untrusted.push(untrusted("u-3", "0.7.0"));
+        let found = old_nodes(&status);
+        assert!(!found.ok && found.detail.ends_with("newer: u-3 (0.7.0)"), "{found:?}");
+    }
+
+    #[test]
+    fn only_replicas_without_an_address_are_named_as_restarting() {
+        let replica = |name: &str, address: Option<&str>| {
+            serde_json::json!({
+                "id": revoada_scheduler::WorkId(1), "namespace": "default", "name": name, "node": "node-1",
+                "address": address, "networks": [], "phase": "ready",
+            })
+        };
+        let warning = |allocations: &[serde_json::Value]| {
+            let network = serde_json::json!({
+                "range": "10.200.0.0/16", "capacity": 9, "used": 1, "services": [], "allocations": allocations,
+                "problems": [],
+            });
+            restarted_replicas(&serde_json::from_value(network).unwrap())
+        };
+        let (new, old) = (replica("shop.web[0]", Some("10.200.0.2")), replica("shop.db[0]", None));
+        assert_eq!(warning(std::slice::from_ref(&new)), None);
+        let text = warning(&[new, old]).unwrap();
+        assert!(text.ends_with(": default/shop.db[0] on node-1"), "{text}");
     }
 
     #[test]

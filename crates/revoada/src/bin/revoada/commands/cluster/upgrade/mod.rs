@@ -10,7 +10,7 @@ use revoada_core::error::ErrorKind;
 use revoada_core::roles::MemberLiveness;
 use revoada_store::admin::ClusterStatus;
 
-use crate::connect::{CommandContext, RespondingNode, knows_levels};
+use crate::connect::{CommandContext, RespondingNode};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 
 /// The version of this program.
@@ -99,16 +99,8 @@ pub async fn run(context: &CommandContext, arguments: &UpgradeArguments) -> Comm
         Some(UpgradeCommand::Finish { yes }) => yes,
     };
     let RespondingNode { client, status } = context.find().await?;
-    if !knows_levels(&status) {
-        let message = "the upgrade cannot be finished: no reachable node runs a version with feature levels";
-        return Err(CliError::new(ErrorKind::Conflict, message)
-            .hint("start the nodes with the new version first; `revoada status` shows which one each runs"));
-    }
     // The node refuses that too, but only after the question.
-    if rollout::last(&client, &status)
-        .await?
-        .is_some_and(|last| last.is_unsettled())
-    {
+    if rollout::last(&client).await?.is_some_and(|last| last.is_unsettled()) {
         let message = "the upgrade cannot be finished: a rollout is running, and its nodes may have to roll back";
         return Err(CliError::new(ErrorKind::Conflict, message).hint("`revoada upgrade status` shows it"));
     }

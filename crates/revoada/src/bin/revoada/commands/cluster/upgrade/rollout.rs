@@ -12,12 +12,10 @@ use revoada::node::program_upgrade::{
     TRIAL_MAX, TRIAL_MIN, silence_max, verify_release,
 };
 use revoada_content::ContentError;
-use revoada_core::FeatureLevel;
 use revoada_core::access::{AccessRequest, AccessVerb, cluster_resource};
 use revoada_core::error::ErrorKind;
 use revoada_core::text::shell_word;
 use revoada_core::timestamp::milliseconds;
-use revoada_store::admin::ClusterStatus;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -74,13 +72,7 @@ fn parse_trial(text: &str) -> Result<Duration, String> {
 pub async fn start(context: &CommandContext, program: &Path, arguments: &RolloutArguments) -> CommandOutcome {
     File::open(program).map_err(|error| CliError::unreadable(program, &error))?;
     let signature = read_signature(program, arguments.signature.as_deref())?;
-    let RespondingNode { client, status } = context.find().await?;
-    if !has_rollouts(&status) {
-        let message = "this cluster does not support `upgrade --to` yet: that needs feature level 6";
-        return Err(CliError::new(ErrorKind::Unsupported, message).hint(
-            "upgrade it by hand this time, as `revoada upgrade status` shows, and run `revoada upgrade finish`",
-        ));
-    }
+    let RespondingNode { client, .. } = context.find().await?;
     // Nodes that cannot switch, and users who may not, learn it before the upload.
     context.call(async |client| client.rollout().await).await?;
     verify(&client, program, &signature).await?;
@@ -116,9 +108,9 @@ pub async fn roll_back(context: &CommandContext, yes: bool, detach: bool) -> Com
 }
 
 /// Returns the last rollout, as far as this node can tell and this user may know.
-pub async fn last(client: &Client, status: &ClusterStatus) -> Result<Option<RolloutStatus>, CliError> {
+pub async fn last(client: &Client) -> Result<Option<RolloutStatus>, CliError> {
     let read = AccessRequest::of_cluster(AccessVerb::Get, cluster_resource::CLUSTERS);
-    if !has_rollouts(status) || !client.may(read).await {
+    if !client.may(read).await {
         return Ok(None);
     }
     match client.rollout().await {
@@ -133,10 +125,6 @@ pub async fn last(client: &Client, status: &ClusterStatus) -> Result<Option<Roll
         }
         Err(error) => Err(error.into()),
     }
-}
-
-fn has_rollouts(status: &ClusterStatus) -> bool {
-    status.cluster.feature_level >= Some(FeatureLevel::CONTENT.number())
 }
 
 fn parse(status: Value) -> Result<Option<RolloutStatus>, CliError> {

@@ -1,8 +1,9 @@
 //! `upgrade status`: which version each node runs, and which one is next.
 
-use revoada::node::program_upgrade::{RolloutPhase, RolloutStatus, version_order as order};
+use revoada::node::program_upgrade::{RolloutPhase, RolloutStatus};
 use revoada_core::FeatureLevel;
 use revoada_core::Role;
+use revoada_core::feature_level::version_order as order;
 use revoada_core::roles::MemberLiveness;
 use revoada_core::text::counted;
 use revoada_store::admin::{ClusterStatus, UpgradeStatus};
@@ -21,8 +22,8 @@ struct UpgradeProgress<'a> {
     newest: &'a str,
     /// The node to upgrade next, if there is one.
     next: Option<&'a str>,
-    /// The cluster's feature level; none if no node reports it.
-    feature_level: Option<u32>,
+    /// The cluster's feature level.
+    feature_level: u32,
     /// The unfinished upgrade. Until it is finished, each node can go back.
     unfinished: Option<&'a UpgradeStatus>,
     nodes: Vec<NodeVersion<'a>>,
@@ -46,7 +47,7 @@ pub async fn run(context: &CommandContext) -> CommandOutcome {
     let RespondingNode { client, status } = context.find().await?;
     let progress = UpgradeProgress {
         // The versions are known without a quorum too.
-        rollout: rollout::last(&client, &status).await.unwrap_or_default(),
+        rollout: rollout::last(&client).await.unwrap_or_default(),
         ..UpgradeProgress::of(&status)
     };
     let device = context.out.device();
@@ -75,7 +76,7 @@ impl<'a> UpgradeProgress<'a> {
         // Nodes that do not vote first: their restart costs no redundancy. The leader hands over when it stops.
         let waiting = status.nodes.iter().filter(|node| is_old(&node.version));
         // At the newest level, nobody records versions: a node that is down since the others' start may be current.
-        let is_newest_level = status.cluster.feature_level >= Some(FeatureLevel::NEWEST.number());
+        let is_newest_level = status.cluster.feature_level >= FeatureLevel::NEWEST.number();
         let waiting = waiting.filter(|node| !(is_newest_level && node.version.is_empty()));
         let next = waiting.min_by_key(|node| {
             let is_down = node.membership == MemberLiveness::Dead;
@@ -231,7 +232,7 @@ mod tests {
         let text = UpgradeProgress::of(&seen).render(OutputDevice::PLAIN);
         assert!(text.ends_with(&format!("every node runs {VERSION}\n")), "{text}");
 
-        seen.cluster.feature_level = Some(FeatureLevel::NEWEST.number());
+        seen.cluster.feature_level = FeatureLevel::NEWEST.number();
         seen.nodes[1].version.clear();
         let text = UpgradeProgress::of(&seen).render(OutputDevice::PLAIN);
         assert!(text.contains("unknown, down") && !text.contains("install"), "{text}");
@@ -257,11 +258,6 @@ mod tests {
         let mut seen = example();
         seen.nodes.iter_mut().for_each(|node| node.version = "0.7.0".to_owned());
         assert_eq!(older_nodes(&seen), ["node-1", "node-3"]);
-    }
-
-    #[test]
-    fn versions_are_ordered_by_number() {
-        assert!(order("0.10.0") > order("0.9.1") && order("") < order("0.1.0"));
     }
 
     #[test]
