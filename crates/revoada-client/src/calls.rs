@@ -130,14 +130,7 @@ impl Client {
         self.json(self.change(Method::POST, path.build())).await
     }
 
-    /// Cordons a node of Kubernetes and evicts its Pods. Returns those that are left, for which it has to be called
-    /// again.
-    pub async fn empty_of_pods(&self, node: &str) -> Result<PodsLeft, ClientError> {
-        let path = PathBuilder::new(KUBERNETES_NODES_PATH).segment(node).segment("empty");
-        self.json(self.change(Method::POST, path.build())).await
-    }
-
-    /// Lets Kubernetes schedule Pods to such a node again.
+    /// Lets Kubernetes schedule Pods to a drained node again.
     pub async fn open_for_pods(&self, node: &str) -> Result<(), ClientError> {
         let path = PathBuilder::new(KUBERNETES_NODES_PATH).segment(node).segment("open");
         let PodsLeft { .. } = self.json(self.change(Method::POST, path.build())).await?;
@@ -226,7 +219,7 @@ impl Client {
         self.json(self.read(path.build())).await
     }
 
-    /// Reads the kinds of which there are resources. Nodes of versions before 0.2.0 answer `unsupported` or `not-found`.
+    /// Reads the kinds of which there are resources.
     pub async fn kinds(&self, revision: Option<u64>, stale: bool) -> Result<ListedKinds, ClientError> {
         let path = PathBuilder::new("/v1/kinds")
             .parameter("revision", revision)
@@ -239,7 +232,7 @@ impl Client {
         self.pages(request, false).await
     }
 
-    /// As [`Self::list_all`], with the last change of each item. Nodes of versions before 0.5.0 answer `invalid`.
+    /// As [`Self::list_all`], with the last change of each item.
     pub async fn list_all_with_authors(&self, request: &ListResources) -> Result<ListedResources, ClientError> {
         self.pages(request, true).await
     }
@@ -300,17 +293,6 @@ impl Client {
             request.timeout = self.options().long_answer_timeout;
         }
         self.json(request).await
-    }
-
-    /// The former name of [`Self::request_role`].
-    #[deprecated(since = "0.4.0", note = "use `request_role`")]
-    pub async fn role_wish(
-        &self,
-        node: &str,
-        role_request: RoleRequest,
-        wait: bool,
-    ) -> Result<GrantedRoleRequest, ClientError> {
-        self.request_role(node, role_request, wait).await
     }
 
     /// Records that an operator ended the node's current failure.
@@ -385,7 +367,7 @@ impl Client {
         self.request_recovery(None, reason).await
     }
 
-    /// As [`Self::recover`], but a node with another name refuses, unless it is older than 0.7.0.
+    /// As [`Self::recover`], but a node with another name refuses.
     pub async fn recover_from(&self, node: &str, reason: &str) -> Result<(), ClientError> {
         self.request_recovery(Some(node), reason).await
     }

@@ -62,21 +62,6 @@ pub struct TaggedImage {
     pub mirrored: bool,
 }
 
-/// The files and parts of images that the cluster would lose with some of its nodes.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LastCopies {
-    /// Their number.
-    pub blobs: u64,
-    /// Their size.
-    pub size_bytes: u64,
-}
-
-/// Returns the path that counts the [`LastCopies`] of these nodes.
-pub fn last_copies_path(nodes: &[&str]) -> String {
-    let path = PathBuilder::new("/v1/content/last-copies");
-    path.parameter("nodes", Some(nodes.join(","))).build()
-}
-
 /// The properties of a file that is added.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct FileAddition {
@@ -232,12 +217,6 @@ impl Client {
     /// Lists the tags that the caller may see, by repository.
     pub async fn images(&self) -> Result<Vec<TaggedImage>, ClientError> {
         self.content_pages("/v1/content/images").await
-    }
-
-    /// Counts the blobs that no living node has but these, which are names or ids. The cluster copies a blob by itself
-    /// if only one node has it, so the count for one node falls to zero.
-    pub async fn last_copies(&self, nodes: &[&str]) -> Result<LastCopies, ClientError> {
-        self.json(self.read(last_copies_path(nodes))).await
     }
 
     async fn content_pages<T: DeserializeOwned>(&self, route: &str) -> Result<Vec<T>, ClientError> {

@@ -305,7 +305,7 @@ pub struct GroupReport {
     pub count: u64,
     /// The replicas that should run now: one for each node in a system job, and none for work that is done.
     pub desired: u64,
-    /// The replicas that are healthy now; none if the leader is too old to tell.
+    /// The replicas that are healthy now.
     pub healthy: Option<u64>,
     /// The replicas without a node.
     pub queued: u64,

@@ -356,17 +356,6 @@ pub struct Deployment {
     pub status: String,
     /// The status as a sentence.
     pub status_description: String,
-    /// Its progress, by group.
-    #[serde(deserialize_with = "nullable")]
-    pub task_groups: BTreeMap<String, DeployedGroup>,
-}
-
-/// The progress of a deployment in one group.
-#[derive(Debug, Clone, Copy, Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct DeployedGroup {
-    /// The allocations that became healthy, also those that have ended since.
-    pub healthy_allocs: u64,
 }
 
 /// An allocation, or an item of a list of them.

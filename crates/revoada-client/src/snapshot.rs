@@ -75,8 +75,7 @@ impl Client {
         self.upload_file("/v1/snapshot", file).await
     }
 
-    /// As [`Self::restore_file`], and replaces the users, roles, bindings and tokens too. A node before 0.5.0 ignores that,
-    /// so check the cluster's feature level first.
+    /// As [`Self::restore_file`], and replaces the users, roles, bindings and tokens too.
     pub async fn restore_file_with_users(&self, file: File) -> Result<RestoredSnapshot, ClientError> {
         self.upload_file("/v1/snapshot?with_users=true", file).await
     }

@@ -512,7 +512,7 @@ pub async fn probe(candidates: &[CandidateNode]) -> Result<RespondingNode, Vec<N
     };
     let mut waiting = candidates.iter();
     let mut asked = FuturesUnordered::new();
-    let mut fallback: Option<([bool; 4], RespondingNode)> = None;
+    let mut fallback: Option<([bool; 3], RespondingNode)> = None;
     let mut failures = Vec::new();
     let mut deadline = Instant::now() + PROBE_LIMIT;
     let mut unanswered: Vec<String> = candidates.iter().map(|node| node.name.clone()).collect();
@@ -531,7 +531,7 @@ pub async fn probe(candidates: &[CandidateNode]) -> Result<RespondingNode, Vec<N
                         deadline = deadline.min(Instant::now() + BETTER_LIMIT);
                         let status = &found.status;
                         let has_data = replicates(status, &name);
-                        let rank = [is_working(status), reaches_resources(status), has_data, knows_levels(status)];
+                        let rank = [is_working(status), reaches_resources(status), has_data];
                         if fallback.as_ref().is_none_or(|(best, _)| rank > *best) {
                             fallback = Some((rank, found));
                         }
@@ -593,7 +593,7 @@ fn endpoint_fails(endpoint: &OsStr, error: ClientError) -> CliError {
 
 /// Returns true if no other node can be better than the candidate `name`, which has answered with this status.
 fn is_best(status: &ClusterStatus, name: &str) -> bool {
-    is_working(status) && replicates(status, name) && reaches_resources(status) && knows_levels(status)
+    is_working(status) && replicates(status, name) && reaches_resources(status)
 }
 
 /// Returns true if a node is the candidate called `name`.
@@ -636,12 +636,6 @@ fn replicas_hint(status: &ClusterStatus) -> String {
 /// several nodes on one machine, for instance, one serves its systemd.
 fn reaches_resources(status: &ClusterStatus) -> bool {
     status.backend.as_ref().is_none_or(|backend| backend.ok)
-}
-
-/// Returns true if the node that answered runs a version with feature levels. During an upgrade some nodes do not, and
-/// know less.
-pub fn knows_levels(status: &ClusterStatus) -> bool {
-    status.cluster.feature_level.is_some()
 }
 
 /// The error if no node answers, with the error of each node.

@@ -256,7 +256,7 @@ mod tests {
         assert_eq!(back, config);
         assert_eq!(back["seeds"], NodeConfigValue::List(vec![text("127.0.0.1:7102")]));
         assert_eq!(back["zone"], text("a"));
-        assert!(!back.contains_key("registry"), "older versions refuse it");
+        assert!(!back.contains_key("registry"), "the record has no port for it");
         assert!(
             matches!(&back["kubernetes"], NodeConfigValue::Fields(fields) if fields["address"] == text("127.0.0.1:6443"))
         );

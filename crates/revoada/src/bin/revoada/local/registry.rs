@@ -9,9 +9,7 @@ use std::os::unix::net::{self, UnixDatagram};
 use std::time::Duration;
 
 use revoada::node::config::{NodeConfig, RegistryConfig};
-use revoada_core::FeatureLevel;
 use revoada_core::error::ErrorKind;
-use revoada_store::admin::ClusterStatus;
 use revoada_system::socket_table;
 use tokio::time::Instant;
 
@@ -71,16 +69,9 @@ pub fn claim_port(
 }
 
 /// Waits until a node of the cluster serves the registry, and returns its name for images; none if it has no registry.
-pub async fn when_served(
-    folder: &LocalClusterFolder,
-    record: &LocalClusterRecord,
-    status: &ClusterStatus,
-) -> Option<String> {
+pub async fn when_served(folder: &LocalClusterFolder, record: &LocalClusterRecord) -> Option<String> {
     let config = NodeConfig::load(&folder.config(&record.nodes.first()?.name)).ok()?;
     let address = RegistryConfig::address(&config.registry.unwrap_or_default())?;
-    if status.cluster.feature_level? < FeatureLevel::CONTENT.number() {
-        return None;
-    }
     let (port, deadline) = (address.port(), Instant::now() + LISTEN_LIMIT);
     while tokio::net::TcpStream::connect(address).await.is_err() && Instant::now() < deadline {
         tokio::time::sleep(PAUSE).await;

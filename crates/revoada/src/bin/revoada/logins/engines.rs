@@ -96,19 +96,16 @@ pub async fn set_up_engines(client: &Client, cluster: Digest) -> Result<EngineSe
     let port = match client.registry_port().await {
         Ok(Some(port)) => port,
         Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error.into()),
-        // An older node has no such route.
+        // A member of `revoada etcd` has no such route.
         Ok(None) | Err(_) => {
-            let hint = "it needs version 0.7 or newer, and `registry.enabled` in its configuration";
+            let hint = "it needs `registry.enabled` in its configuration";
             return absent(ErrorKind::Unsupported, "the node does not serve a registry", hint);
         }
     };
     if TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await.is_err() {
-        let hint = format!(
-            "`revoada image push NAME` needs no registry on this machine; on a node, port {port} opens after an \
-             upgrade with `revoada upgrade finish`"
-        );
+        let hint = "`revoada image push NAME` needs no registry on this machine";
         let why = format!("no registry listens on localhost:{port} of this machine");
-        return absent(ErrorKind::Unavailable, &why, &hint);
+        return absent(ErrorKind::Unavailable, &why, hint);
     }
     let login = client.engine_login().await?;
     if !login.is_for_port(port).await {

@@ -89,22 +89,12 @@ fn if_served<T>(answer: Result<T, CliError>) -> Result<Option<T>, CliError> {
     }
 }
 
-fn too_old() -> CliError {
-    CliError::new(
-        ErrorKind::Unsupported,
-        "this node is too old to have a CA for the HTTPS API",
-    )
-    .hint("upgrade all nodes, and run `revoada upgrade finish`")
-}
-
 pub async fn run(context: &CommandContext, arguments: &CertsArguments) -> CommandOutcome {
     let (kubernetes, https) = match &arguments.what {
         None | Some(CertsCommand::Status) => {
             let kubernetes = if_served(context.call(async |client| client.certs().await).await)?;
-            match if_served(context.call(async |client| client.https_certs().await).await)? {
-                None if kubernetes.is_none() => return Err(too_old()),
-                https => (kubernetes, https),
-            }
+            let https = context.call(async |client| client.https_certs().await).await?;
+            (kubernetes, Some(https))
         }
         Some(CertsCommand::Rotate { https: true, yes, .. }) => {
             context
@@ -112,7 +102,7 @@ pub async fn run(context: &CommandContext, arguments: &CertsArguments) -> Comman
                 .await?;
             let rotated = context.call(async |client| client.rotate_https_certs().await).await;
             context.expire_login();
-            (None, Some(if_served(rotated)?.ok_or_else(too_old)?))
+            (None, Some(rotated?))
         }
         Some(CertsCommand::Rotate { overlap, yes, .. }) => {
             if *overlap < limits::KUBERNETES_OVERLAP {
@@ -164,7 +154,7 @@ fn render_nodes(https: &HttpsStatus, device: OutputDevice) -> String {
         table.row([node.name.as_str().into(), node.url.as_str().into(), shows]);
     }
     let next = if https.ca.is_none() {
-        "\nthe HTTPS API has no CA yet: the leader creates it; after an upgrade, run `revoada upgrade finish`\n"
+        "\nthe HTTPS API has no CA yet: the leader creates it\n"
     } else if https.nodes.iter().any(|node| node.shows == ShownCertificate::Own) {
         "\na node serves its own http.crt until `revoada certs rotate --https`\n"
     } else {

@@ -250,11 +250,8 @@ fn given_credential(context: &CommandContext, arguments: &LoginArguments) -> Res
 /// Returns the digest of the node's cluster, unless another one is expected.
 fn digest_of(url: &str, greeting: &NodeGreeting, expected: Option<Digest>) -> Result<Digest, CliError> {
     match (greeting.cluster, expected) {
-        (None, _) => Err(
-            CliError::new(ErrorKind::Unsupported, format!("{url} offers no login")).hint(
-                "it is not the HTTPS API of a node, or the node is older than 0.5: use --endpoint, --token and --ca",
-            ),
-        ),
+        (None, _) => Err(CliError::new(ErrorKind::Unsupported, format!("{url} offers no login"))
+            .hint("it is not the HTTPS API of a node: use --endpoint, --token and --ca")),
         (Some(found), Some(expected)) if found != expected => Err(other_cluster(url, found, expected)),
         (Some(found), _) => Ok(found),
     }

@@ -3,7 +3,6 @@
 use clap::Args;
 use revoada::client::job_reports::{AllocationReport, JobReport, PortReport, ReplicaState};
 use revoada::client::nomad::NomadRequest;
-use revoada_core::error::ErrorKind;
 use revoada_scheduler::DEFAULT_NAMESPACE;
 use serde::Serialize;
 
@@ -89,29 +88,18 @@ async fn read(context: &CommandContext, arguments: &PsArguments) -> Result<Vec<J
             .filter(|given| !given.is_empty())
             .unwrap_or(DEFAULT_NAMESPACE),
     };
-    let too_old = || {
-        let error = CliError::new(ErrorKind::Unsupported, "`ps` needs a leader of version 0.8.0 or later");
-        error.hint("`revoada job status JOB` works with this one")
-    };
     let Some(name) = &arguments.job else {
         let request = NomadRequest::get(&["revoada", "jobs"])
             .with("namespace", namespace)
             .with("allocations", "true");
-        let mut jobs: Vec<JobReport> = if_found(api::call(context, &request).await)?.ok_or_else(too_old)?.body;
+        let mut jobs: Vec<JobReport> = api::call(context, &request).await?.body;
         reports::add_usage(context, &mut jobs, namespace, None).await;
         return Ok(jobs);
     };
     let mut named = NamedJob::new(name, Some(namespace));
     tasks::resolve(context, &mut named).await?;
-    let Some(job) = if_found(
-        named
-            .call(context, NomadRequest::get(&["revoada", "job", &named.name]))
-            .await,
-    )?
-    else {
-        named.read(context).await?;
-        return Err(too_old());
-    };
+    let request = NomadRequest::get(&["revoada", "job", &named.name]);
+    let job = if_found(named.call(context, request).await)?.ok_or_else(|| named.missing())?;
     let mut jobs = vec![job];
     reports::add_usage(context, &mut jobs, namespace, Some(&named.name)).await;
     Ok(jobs)

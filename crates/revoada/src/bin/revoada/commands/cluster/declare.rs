@@ -8,10 +8,10 @@ use std::time::Duration;
 use revoada_core::declaration::{self, API_VERSION, ClusterDeclaration, DeclarationFormat, KIND};
 use revoada_core::declaration::{DeclarationSyntaxError, DeclarationValidation, FindingSeverity};
 use revoada_core::error::ErrorKind;
+use revoada_core::limits;
 use revoada_core::resource::KindSelector;
 use revoada_core::roles::MemberLiveness;
 use revoada_core::topology::{AsAsked, TopologyStrategy as _};
-use revoada_core::{FeatureLevel, limits};
 use revoada_store::ApplyAction;
 use revoada_store::admin::ClusterStatus;
 use revoada_store::admin::declaring::{DeclarationRequest, PlannedDeclaration};
@@ -149,12 +149,6 @@ fn successor(
 
 /// Finds out what a change would do.
 pub async fn compare(context: &CommandContext, request: &DeclarationRequest) -> Result<PlannedDeclaration, CliError> {
-    let level = context.find().await?.status.cluster.feature_level.unwrap_or_default();
-    if level < FeatureLevel::DECLARES.number() {
-        let message = "the declaration cannot change until all nodes run this version and the upgrade is finished";
-        return Err(CliError::new(ErrorKind::Conflict, message)
-            .hint("`revoada upgrade status` shows which node is next; then run `revoada upgrade finish`"));
-    }
     context
         .call(async |client| client.change_declaration(request).await)
         .await

@@ -86,7 +86,7 @@ pub async fn versioned_target(
     target::one(&resolved.kind, namespace, &name)
 }
 
-/// Adds the next step to an error that says that a resource, or the route for its versions, was not found.
+/// Adds the next step to an error that says that a resource was not found.
 pub async fn explain_absence<T>(
     context: &CommandContext,
     kind: &KindArgument,
@@ -97,9 +97,7 @@ pub async fn explain_absence<T>(
         Err(error) if error.kind() == ErrorKind::NotFound => error,
         other => return other,
     };
-    Err(if error.failure.message.starts_with("there is no route") {
-        error.hint("this node is older than 0.5.0, and records no versions")
-    } else if kind.means("Cluster") {
+    Err(if kind.means("Cluster") {
         CliError::new(ErrorKind::NotFound, "the cluster keeps no versions of its declaration")
             .hint("`revoada get Cluster` prints it, `apply` changes it, and `audit --kind Cluster` shows who did")
     } else if kind.means("Node") {

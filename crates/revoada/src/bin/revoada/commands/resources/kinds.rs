@@ -159,8 +159,8 @@ impl KindArgument {
                         .collect(),
                 )
             }
-            // An older node, or a backend without old revisions: kinds are what is typed.
-            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Unsupported) => Ok(ResolvedKind {
+            // With a backend without old revisions, kinds are what is typed.
+            Err(error) if error.kind() == ErrorKind::Unsupported => Ok(ResolvedKind {
                 kind: self.typed.clone(),
                 is_there: true,
                 there: Vec::new(),

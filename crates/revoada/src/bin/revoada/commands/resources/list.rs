@@ -3,7 +3,6 @@
 use clap::Args;
 use revoada::client::message::{ListResources, ListedResources};
 use revoada::client::versions::ChangedBy;
-use revoada_core::error::ErrorKind;
 use revoada_core::resource::{LabelSelector, ResourceFormat, render_contents};
 use serde_json::Value;
 
@@ -99,15 +98,9 @@ pub async fn run(context: &CommandContext, arguments: ListArguments) -> CommandO
         revision,
         stale,
     };
-    let listed = context.call(async |client| {
-        if context.out.is_wide() {
-            match client.list_all_with_authors(&request).await {
-                // An older node knows no authors.
-                Err(error) if error.kind() == ErrorKind::Invalid => {}
-                listed => return listed,
-            }
-        }
-        client.list_all(&request).await
+    let listed = context.call(async |client| match context.out.is_wide() {
+        true => client.list_all_with_authors(&request).await,
+        false => client.list_all(&request).await,
     });
     let mut listed = listed.await?;
     let jobs_shown = has_jobs && add_jobs(context, &namespaces, &mut listed).await?;

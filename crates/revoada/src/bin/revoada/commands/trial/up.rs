@@ -81,7 +81,7 @@ pub struct UpArguments {
     pub topology: Option<String>,
     /// API to serve besides revoada's own: jobs (also called nomad), kubernetes or etcd; systemd and bare-metal-supervisor manage the units or
     /// Pods of this machine instead [default: pure-raft, no other API]
-    #[arg(long, alias = "face", value_name = "KIND", conflicts_with = "declaration")]
+    #[arg(long, value_name = "KIND", conflicts_with = "declaration")]
     pub api: Option<String>,
     /// Your own declaration, in YAML, JSON or HCL
     #[arg(long, value_name = "FILE")]
@@ -129,7 +129,7 @@ pub async fn run(context: &CommandContext, arguments: UpArguments) -> CommandOut
     if arguments.detach {
         let status = wait_until_bootstrapped(context, &folder, &mut record, &mut children, &arguments).await?;
         let nomad = environment::when_ready(context, &folder, &mut record).await?;
-        let registry = registry::when_served(&folder, &record, &status).await;
+        let registry = registry::when_served(&folder, &record).await;
         drop(lock);
         announce(context, &folder, &record, &status, nomad.as_ref(), registry.as_deref())?;
         return Ok(CommandExit::Done);
@@ -533,7 +533,7 @@ async fn foreground(
     let shown = async {
         let status = wait_until_bootstrapped(context, folder, &mut record, children, arguments).await?;
         let nomad = environment::when_ready(context, folder, &mut record).await?;
-        let registry = registry::when_served(folder, &record, &status).await;
+        let registry = registry::when_served(folder, &record).await;
         let next_steps = next_steps(context, &record, &status, registry.as_deref(), false);
         if context.out.format(OutputFormat::Table) == OutputFormat::Table {
             // Above the table, whose lines end with the terminal's.

@@ -103,11 +103,7 @@ pub async fn run(context: &CommandContext, arguments: &DeployArguments) -> Comma
     let builds = take_builds(&mut model, settings).map_err(|invalid| cannot_run(&document.described(), invalid))?;
     context.name_target()?;
     if !WorkRunners::of(context).await?.has_jobs() {
-        let cluster = ComposeCluster {
-            is_upgraded: true,
-            ..ComposeCluster::default()
-        };
-        document.prepare(&model, compose, namespace, &cluster)?;
+        document.prepare(&model, compose, namespace, &ComposeCluster::default())?;
         if *dry_run {
             return Err(document
                 .unserved()

@@ -5,7 +5,6 @@
 use std::collections::BTreeMap;
 
 use revoada::client::nomad::NomadRequest;
-use revoada_core::FeatureLevel;
 use revoada_core::error::ErrorKind;
 use revoada_core::text::enumerated;
 use revoada_jobspec::compose::secrets_path;
@@ -21,9 +20,6 @@ use crate::commands::apps::job::submit;
 use crate::connect::CommandContext;
 use crate::failure::CliError;
 use crate::output::printable;
-
-/// The level from which the leader spares the services on volumes. An older one would return those too.
-const KEEPS_MIGRATED: FeatureLevel = FeatureLevel::up_to(7);
 
 /// The job before the command changed it.
 #[derive(Default)]
@@ -134,12 +130,6 @@ async fn revert(
                 .collect(),
             ..RollbackReport::default()
         });
-    }
-    if context.find().await?.status.cluster.feature_level < Some(KEEPS_MIGRATED.number()) {
-        return Err(CliError::new(
-            ErrorKind::Unsupported,
-            "it needs `revoada upgrade finish`",
-        ));
     }
     let versions = rollout::versions(context, job).await?;
     let mut stable = versions.iter().filter(|one| one.json()["Stable"] == true && !one.stop);

@@ -126,7 +126,7 @@ fn explained(error: CliError, target: &ClusterImageName) -> CliError {
             ErrorKind::Unsupported,
             "this node does not accept images through its API",
         )
-        .hint("that needs revoada 0.8.0 or newer on the nodes");
+        .hint("a member of `revoada etcd` has no registry");
     }
     let failed = CliError::new(error.kind(), format!("cannot push {target}"));
     let failed = match error.kind() {

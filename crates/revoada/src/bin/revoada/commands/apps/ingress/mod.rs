@@ -8,7 +8,6 @@ mod settings;
 pub mod warnings;
 
 use clap::{Args, Subcommand};
-use revoada_core::error::ErrorKind;
 use revoada_ingress::IngressStatus;
 
 use super::job::runners::WorkRunners;
@@ -72,12 +71,12 @@ pub async fn run(context: &CommandContext, arguments: IngressArguments) -> Comma
     }
 }
 
-/// Reads the state of the ingress of a cluster that runs jobs at feature level 7.
+/// Reads the state of the ingress of a cluster that runs jobs.
 pub async fn status(context: &CommandContext) -> Result<IngressStatus, CliError> {
     context.call(async |client| client.ingress_status().await).await
 }
 
-/// The same for any cluster. One without jobs or Kubernetes, or of an older version, has no ingress.
+/// The same for any cluster. One without jobs or Kubernetes has no ingress.
 async fn status_of_any(context: &CommandContext) -> Result<IngressStatus, CliError> {
     if_supported(context, status(context)).await
 }
@@ -90,8 +89,5 @@ async fn if_supported(
     if !WorkRunners::of(context).await?.has_volumes_and_routes() {
         return Ok(IngressStatus::default());
     }
-    match read.await {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(IngressStatus::default()),
-        read => read,
-    }
+    read.await
 }

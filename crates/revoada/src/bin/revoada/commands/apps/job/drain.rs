@@ -201,9 +201,8 @@ async fn nomad_drains(context: &CommandContext) -> Result<BTreeMap<String, Strin
     if !WorkRunners::of(context).await?.has_jobs() {
         return Ok(BTreeMap::new());
     }
-    let answer = api::call(context, &NomadRequest::get(&["revoada", "drained-nodes"])).await;
-    // A leader of version 0.7.0 has no such route.
-    Ok(api::if_found(answer)?.map(|reply| reply.body).unwrap_or_default())
+    let request = NomadRequest::get(&["revoada", "drained-nodes"]);
+    Ok(api::call(context, &request).await?.body)
 }
 
 /// Ends a drain of `node` by Nomad's API. Returns false if there is none.

@@ -28,7 +28,7 @@ struct VersionsAnswer {
 #[derive(Debug, Default)]
 pub struct KeptVersion {
     pub job: Whole<Job>,
-    /// The user who submitted it; empty if the cluster did, and none if the leader is too old to say.
+    /// The user who submitted it; empty if the cluster did.
     pub author: Option<String>,
     /// The status of its last rollout, while the cluster keeps that.
     pub rollout: Option<String>,

@@ -15,7 +15,6 @@ pub mod input;
 pub mod job_variables;
 mod log_text;
 pub mod logs;
-mod older_leader;
 pub mod one_off;
 mod placement;
 pub mod port_forward;

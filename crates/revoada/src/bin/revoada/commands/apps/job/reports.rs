@@ -25,8 +25,7 @@ const SHOWN_MAX: usize = 10;
 /// The name of the warnings about applications among the checks of `health`.
 const CHECK_NAME: &str = "applications";
 
-/// Reads a list below `revoada` in all namespaces that the caller may see. It is empty in a cluster without jobs, and with a
-/// leader of a version that has no reports.
+/// Reads a list below `revoada` in all namespaces that the caller may see. It is empty in a cluster without jobs.
 pub async fn read_aside<T: DeserializeOwned>(client: &Client, request: NomadRequest) -> Result<Vec<T>, CliError> {
     let request = request.with("namespace", "*").with("stale", "true");
     let answer = tokio::time::timeout(SIDE_READ_WITHIN, client.nomad(&request)).await;

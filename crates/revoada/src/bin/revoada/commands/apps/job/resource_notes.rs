@@ -1,7 +1,7 @@
 //! The warnings of `apply` about Kubernetes' resources that are no work themselves, in a cluster that runs Pods as jobs.
 
 use revoada_core::resource::Resource;
-use revoada_jobspec::{PodSupport, is_service, service_of_resource};
+use revoada_jobspec::{is_service, service_of_resource};
 
 /// The fields of a claim that name existing data.
 const DATA_SOURCES: [&str; 4] = ["volumeName", "selector", "dataSource", "dataSourceRef"];
@@ -34,11 +34,9 @@ pub fn is_known(resource: &Resource) -> bool {
 }
 
 /// Returns the ways in which a resource has another effect than in Kubernetes.
-pub fn warnings(resource: &Resource, support: PodSupport) -> Vec<String> {
+pub fn warnings(resource: &Resource) -> Vec<String> {
     if !is_service(&resource.content) {
         missing_effect(resource).into_iter().collect()
-    } else if support == PodSupport::BeforeUpgrade {
-        vec!["it is stored, but has no effect: apply it again after `revoada upgrade finish`".to_owned()]
     } else {
         // The node refuses one that is not valid.
         let translated = service_of_resource(&resource.content, &resource.reference.namespace);
@@ -67,7 +65,7 @@ mod tests {
             let text =
                 json!({"apiVersion": version, "kind": kind, "metadata": {"name": "a"}, "spec": spec}).to_string();
             let resource = &parse_documents(text.as_bytes(), None, "test").unwrap()[0];
-            let found = warnings(resource, PodSupport::Full).concat();
+            let found = warnings(resource).concat();
             assert_eq!(is_known(resource), part.is_some(), "{text}");
             assert!(part.map_or(found.is_empty(), |part| found.contains(part)), "{found}");
         }

@@ -5,13 +5,11 @@
 //! native API, so it runs none of them. Rejected: waiting for signs of life, which a slow image does not give either.
 
 use revoada_bridges::systemd::document as systemd;
-use revoada_core::FeatureLevel;
 use revoada_core::declaration::{BackendKind, FaceKind};
+use revoada_core::error::ErrorKind;
 use revoada_core::resource::Resource;
-use revoada_jobspec::PodSupport;
-use revoada_store::admin::{ClusterStatus, QuorumState};
+use revoada_jobspec::runs_as_job;
 
-use crate::commands::cluster::declare;
 use crate::connect::CommandContext;
 use crate::failure::CliError;
 
@@ -22,51 +20,20 @@ pub struct WorkRunners {
     /// Another system stores the resources, and runs them.
     is_bridge: bool,
     is_kubernetes_bridge: bool,
-    pods: PodSupport,
-    /// The cluster has feature level 7.
-    is_upgraded: bool,
 }
 
 impl WorkRunners {
     /// Asks the cluster.
     pub async fn of(context: &CommandContext) -> Result<Self, CliError> {
-        let status = context.find().await?.status;
-        let summary = &status.cluster;
-        let face = FaceKind::ALL
-            .into_iter()
-            .find(|kind| Some(kind.name()) == summary.api.as_deref());
-        let backend = BackendKind::ALL
-            .into_iter()
-            .find(|kind| Some(kind.name()) == summary.backend.as_deref());
-        let runners = match face.zip(backend) {
-            Some((face, backend)) => Self::declared(face, backend),
-            None => Self::of_other_version(context, &status).await,
-        };
-        let level = FeatureLevel::up_to(summary.feature_level.unwrap_or_default());
-        Ok(Self {
-            pods: PodSupport::at(level),
-            is_upgraded: level >= FeatureLevel::up_to(7),
-            ..runners
-        })
-    }
-
-    /// Asks a cluster whose status does not name its API and its backend.
-    async fn of_other_version(context: &CommandContext, status: &ClusterStatus) -> Self {
-        if status.cluster.state == QuorumState::Formed
-            && let Ok(declaration) = Box::pin(declare::in_force(context)).await
-        {
-            return Self::declared(declaration.face().kind(), declaration.backend().kind());
-        }
-        // There is no quorum, the caller may not read the declaration, or one of the two programs is older. Names usually
-        // tell as much, and the request that follows may work all the same.
-        let name = status.backend.as_ref().map(|backend| backend.name.as_str());
-        let backend = BackendKind::ALL.into_iter().find(|kind| Some(kind.name()) == name);
-        let face = match &status.cluster.id {
-            id if id.starts_with(&format!("{}/", FaceKind::Nomad.name())) => FaceKind::Nomad,
-            id if id.starts_with("k8s-") => FaceKind::Kubernetes,
-            _ => FaceKind::PureRaft,
-        };
-        Self::declared(face, backend.unwrap_or(BackendKind::Openraft))
+        let summary = context.find().await?.status.cluster;
+        let face = FaceKind::ALL.into_iter().find(|kind| kind.name() == summary.api);
+        let backend = BackendKind::ALL.into_iter().find(|kind| kind.name() == summary.backend);
+        let (face, backend) = face.zip(backend).ok_or_else(|| {
+            let message = "this version of revoada does not know the cluster's API or backend";
+            CliError::new(ErrorKind::Unsupported, message)
+                .hint("use the version that the nodes run, which `revoada upgrade status` shows")
+        })?;
+        Ok(Self::declared(face, backend))
     }
 
     /// Returns those of a cluster with this API and backend.
@@ -79,8 +46,6 @@ impl WorkRunners {
                 B::Openraft | B::Memory | B::Folder | B::Etcd => false,
             },
             is_kubernetes_bridge: backend == B::KubeApiserver,
-            pods: PodSupport::Full,
-            is_upgraded: true,
         }
     }
 
@@ -91,12 +56,7 @@ impl WorkRunners {
 
     /// Returns true if the nodes keep volumes and routes: for jobs, or for their own Kubernetes.
     pub const fn has_volumes_and_routes(self) -> bool {
-        self.has_jobs() || (matches!(self.face, FaceKind::Kubernetes) && self.is_upgraded)
-    }
-
-    /// Returns the features of Pods that its nodes have.
-    pub const fn pod_support(self) -> PodSupport {
-        self.pods
+        self.has_jobs() || self.runs_kubernetes()
     }
 
     /// Returns true if the nodes run Kubernetes.
@@ -114,7 +74,7 @@ impl WorkRunners {
         let reference = &resource.reference;
         let is_run = if self.has_jobs() {
             let api_version = resource.content["apiVersion"].as_str().unwrap_or_default();
-            self.pods.runs_kind(api_version, &reference.kind)
+            runs_as_job(api_version, &reference.kind)
         } else if self.is_kubernetes_bridge {
             reference.group != systemd::GROUP
         } else {

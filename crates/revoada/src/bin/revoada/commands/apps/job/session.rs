@@ -45,15 +45,7 @@ type NodeSocket = WebSocketStream<Box<dyn ByteStream>>;
 pub async fn open_socket(context: &CommandContext, request: &NomadRequest) -> Result<Box<dyn ByteStream>, CliError> {
     let nonce = random_bytes().map_err(|error| CliError::file("cannot generate random bytes", &error))?;
     let opened = Box::pin(context.call(async |client| client.nomad_socket(request, nonce).await)).await;
-    match opened {
-        Ok(stream) => Ok(Box::new(stream)),
-        // These are the answers of a leader and of an agent that lack the route.
-        Err(error) if matches!(&*error.failure.message, "404 page not found" | "resource not found") => Err(
-            CliError::new(ErrorKind::Unsupported, "a node is too old for this command")
-                .hint("`revoada upgrade status` shows the versions; the command needs 0.8.0"),
-        ),
-        Err(error) => Err(error),
-    }
+    Ok(Box::new(opened?))
 }
 
 /// The streams that a command gets from this process.

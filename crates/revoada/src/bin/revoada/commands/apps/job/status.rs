@@ -7,8 +7,8 @@ use revoada::client::nomad::NomadRequest;
 use revoada_scheduler::KEPT_FILES_EVENT;
 
 use super::api::{NamedJob, if_found, short_id};
+use super::documents;
 use super::reports::{self, problem_text, state_cell, usage_cells, words_cell};
-use super::{documents, older_leader};
 use crate::connect::CommandContext;
 use crate::failure::{CommandExit, CommandOutcome};
 use crate::output::{OutputDevice, TextStyle, TextTable, note, paint, printable};
@@ -24,15 +24,10 @@ SIGKILL, or if the node's process and the task's supervisor both die
 
 pub async fn run(context: &CommandContext, named: &NamedJob) -> CommandOutcome {
     let request = NomadRequest::get(&["revoada", "job", &named.name]);
-    let report = match if_found(named.call::<JobReport>(context, request).await)? {
-        Some(mut report) => {
-            let reports = std::slice::from_mut(&mut report);
-            reports::add_usage(context, reports, &named.namespace, Some(&named.name)).await;
-            report
-        }
-        // The job is missing, or the route.
-        None => Box::pin(older_leader::report(context, named)).await?,
-    };
+    let found = if_found(named.call::<JobReport>(context, request).await)?;
+    let mut report = found.ok_or_else(|| named.missing())?;
+    let reports = std::slice::from_mut(&mut report);
+    reports::add_usage(context, reports, &named.namespace, Some(&named.name)).await;
     context.out.value(&report, || render(&report, context.out.device()))?;
     if report.state == JobState::Scheduled && !context.out.is_json() {
         note(documents::LAUNCHES);

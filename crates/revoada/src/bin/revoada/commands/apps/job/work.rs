@@ -82,7 +82,7 @@ impl AppliedWork {
             work.has_pods = true;
         }
         for resource in resources.iter().filter(|_| runners.has_jobs()) {
-            for warning in resource_notes::warnings(resource, runners.pod_support()) {
+            for warning in resource_notes::warnings(resource) {
                 note(printable(&format!("warning: {}: {warning}", resource.reference)));
             }
         }

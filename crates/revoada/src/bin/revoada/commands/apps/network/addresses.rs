@@ -45,15 +45,7 @@ pub struct RangeArguments {
 
 async fn call(context: &CommandContext, request: &NomadRequest) -> Result<Value, CliError> {
     api::require(context).await?;
-    match api::call(context, request).await {
-        Ok(reply) => Ok(reply.body),
-        Err(error) if error.failure.message == "404 page not found" => {
-            let message = "the cluster's leader is older than 0.8.0, and gives containers no addresses";
-            Err(CliError::new(ErrorKind::Unsupported, message)
-                .hint("upgrade all nodes, and run `revoada upgrade finish`"))
-        }
-        Err(error) => Err(error),
-    }
+    Ok(api::call(context, request).await?.body)
 }
 
 async fn read(context: &CommandContext, namespace: &str) -> Result<NetworkSummary, CliError> {

@@ -111,11 +111,6 @@ impl NamedVolume {
 async fn call(context: &CommandContext, request: &NomadRequest) -> Result<serde_json::Value, CliError> {
     match api::call(context, request).await {
         Ok(reply) => Ok(reply.body),
-        Err(error) if error.failure.message == "404 page not found" => {
-            let message = "the cluster's leader is older than 0.8.0, and keeps no records of volumes";
-            Err(CliError::new(ErrorKind::Unsupported, message)
-                .hint("upgrade all nodes, and run `revoada upgrade finish`"))
-        }
         Err(error) if error.failure.message.starts_with("there is no volume") => {
             Err(error.hint("`revoada volume list -A` shows all volumes"))
         }

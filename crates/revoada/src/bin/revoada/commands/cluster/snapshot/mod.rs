@@ -10,7 +10,6 @@ use std::io::{self, Seek as _, Write as _};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use revoada_core::FeatureLevel;
 use revoada_core::declaration::BackendKind;
 use revoada_core::error::ErrorKind;
 use revoada_core::snapshot::SnapshotContent;
@@ -24,7 +23,7 @@ use super::declare;
 use crate::commands::apps::job::api::SWITCH_ON;
 use crate::commands::apps::job::runners::WorkRunners;
 use crate::commands::resources::backend_gaps;
-use crate::connect::{CommandContext, RespondingNode, knows_levels};
+use crate::connect::{CommandContext, RespondingNode};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::output::note;
 
@@ -260,17 +259,6 @@ async fn restore(context: &CommandContext, path: &Path, with_users: bool, yes: b
                 path.display()
             ));
         }
-    }
-    if !contents.contains(&SnapshotContent::Resources) && !knows_levels(&status) {
-        let message = format!(
-            "{} contains no resources, and the node's version of revoada would delete the existing ones",
-            path.display()
-        );
-        return Err(CliError::new(ErrorKind::Unsupported, message).hint("upgrade the node first"));
-    }
-    if with_users && status.cluster.feature_level < Some(FeatureLevel::USERS.number()) {
-        let message = "this cluster cannot have users until its upgrade is finished; nothing was changed";
-        return Err(CliError::invalid(message).hint("upgrade all nodes, and run `revoada upgrade finish`"));
     }
     let held = format!(
         "the contents of {}: revision {}, with {within}",

@@ -147,7 +147,7 @@ async fn pin(context: &CommandContext, file: &str, is_pinned: bool) -> Result<()
 fn explain_missing_route(error: CliError) -> CliError {
     match error.kind() == ErrorKind::NotFound && error.failure.message.starts_with("there is no route") {
         true => CliError::new(ErrorKind::Unsupported, "this node does not support file sharing")
-            .hint("that needs revoada 0.7.0 or newer, and a node that is not a member of `revoada etcd`"),
+            .hint("that needs a node that is not a member of `revoada etcd`"),
         false => error,
     }
 }
