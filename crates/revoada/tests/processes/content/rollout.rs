@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 
 use super::unhurried;
 use crate::released::local_cluster::LocalCluster;
+use crate::released::programs::{V0_7_0, newest_release, released_program};
 use crate::support::{Load, PATIENCE, Site, TestCluster, program, until};
 
 /// A key of minisign, and the programs that it has signed.
@@ -276,6 +277,40 @@ async fn a_single_node_goes_back_after_an_exit_a_crash_and_a_power_loss() {
         assert!(runs(&folder, &good));
     }
     assert_eq!(cluster.content(0, "kept", false).await.unwrap(), "x");
+}
+
+#[tokio::test]
+#[ignore = "needs minisign"]
+async fn a_program_fails_its_trial_in_a_cluster_below_the_oldest_served_level_and_leaves_that_level() {
+    let test = "a rollout into an old cluster";
+    let (Some(oldest), Some(newest)) = (released_program(test, V0_7_0), newest_release(test)) else {
+        return;
+    };
+    let desk = ReleaseDesk::new();
+    let public = fs::read_to_string(desk.path("public")).unwrap();
+    let declaration = json!({
+        "apiVersion": "revoada.dev/v1", "kind": "Cluster", "name": "old", "topology": {"kind": "solo"},
+        "strategy": {"name": "one", "consensus": {"size": 1}, "content": {"releaseKeys": [public.lines().nth(1)]}},
+        "face": {"name": "native", "kind": "pure-raft"},
+    });
+    let (mut cluster, new) = (LocalCluster::new(&oldest), desk.release("new", ":"));
+    fs::write(cluster.path("cluster.json"), declaration.to_string()).unwrap();
+    // The newest release keeps the level of 0.7.0 until `upgrade finish`.
+    for released in [oldest, newest] {
+        cluster.program = released;
+        cluster
+            .run(&["up", "--detach", "--declaration", "cluster.json", "--nodes", "1"])
+            .await;
+        let tried = cluster.output(&["upgrade", "--to", &new, "--trial", "1s"], "").await;
+        let text = tried.stdout + &tried.stderr;
+        assert!(
+            tried.code == Some(1) && text.contains("rolled out only from 0.8.0"),
+            "{text}"
+        );
+        let status = cluster.fully_redundant().await;
+        assert_eq!(status["cluster"]["feature_level"], 6, "{status}");
+        cluster.run(&["down"]).await;
+    }
 }
 
 #[tokio::test]

@@ -23,9 +23,13 @@ fn service(name: &str, folders: &str, keys: &str) -> String {
     )
 }
 
-fn apply(rig: &JobsRig, services: &[String]) -> String {
+fn write_project(rig: &JobsRig, services: &[String]) {
     let head = "name: shop\nvolumes: {orders: {}, photos: {}}\nservices:\n";
     rig.file("compose.yaml", &(head.to_owned() + &services.concat()));
+}
+
+fn apply(rig: &JobsRig, services: &[String]) -> String {
+    write_project(rig, services);
     rig.revoada(0, &["apply", "-f", "compose.yaml"])
 }
 
@@ -198,7 +202,7 @@ async fn volumes_of_0_7_0_are_recorded_where_they_are(rig: &mut JobsRig, engine:
     let Some(released) = released_program("jobs::volumes of 0.7.0", V0_7_0) else {
         return;
     };
-    let cluster_file = rig.cluster.cluster_file.clone().at_level(FeatureLevel::CONTENT);
+    let cluster_file = rig.cluster.cluster_file.clone().at_level(FeatureLevel::up_to(6));
     fs::write(&rig.cluster.nodes[0].config.genesis, cluster_file.render()).unwrap();
     rig.cluster.cluster_file = cluster_file;
     rig.cluster.nodes[0].program = Some(released.display().to_string());
@@ -208,21 +212,25 @@ async fn volumes_of_0_7_0_are_recorded_where_they_are(rig: &mut JobsRig, engine:
         "/d /anonymous /state",
         "volumes: ['orders:/d', /anonymous]",
     )];
-    apply(rig, &shop);
-    logged(rig, "job/shop", "db-x-x-x-", 1).await;
-    rig.runs(0, "shop", 1).await;
-    prints(rig, &["volume", "list"], "older than 0.8.0").await;
+    write_project(rig, &shop);
+    let by_released = |arguments: &[&str]| {
+        let mut command = Command::new(&released);
+        command.args(rig.command(0, arguments).get_args());
+        command.current_dir(rig.cluster.path()).output().unwrap()
+    };
+    succeeds(by_released(&["apply", "-f", "compose.yaml"]));
+    until("the service has written into its volumes", 3 * PATIENCE, async || {
+        let output = printed(&by_released(&["logs", "job/shop"]));
+        output.contains("db-x-x-x-").then_some(()).ok_or(output)
+    })
+    .await;
 
     let node = &mut rig.cluster.nodes[0];
     node.stop().await;
     node.program = None;
     node.start();
-    prints(rig, &["volume", "list"], "only after `revoada upgrade finish`").await;
-    until("the upgrade is finished", PATIENCE, async || {
-        let output = rig.command(0, &["upgrade", "finish", "--yes"]).output().unwrap();
-        output.status.success().then_some(()).ok_or_else(|| printed(&output))
-    })
-    .await;
+    // The container restarts once, for a network with a name server.
+    logged(rig, "job/shop", "db-xx-xx-xx-", 1).await;
     for volume in listed(rig, 3).await {
         assert!(
             volume["engine"] == engine && volume["users"][0]["group"] == "db",
@@ -234,15 +242,10 @@ async fn volumes_of_0_7_0_are_recorded_where_they_are(rig: &mut JobsRig, engine:
         applied.contains("from now on") && applied.contains("unchanged"),
         "{applied}"
     );
-    assert_eq!(
-        logged(rig, "job/shop", "db-x", 1).await,
-        ["db-x-x-x-"],
-        "it was not restarted"
-    );
 
     rig.revoada(0, &["delete", "-f", "compose.yaml"]);
     apply(rig, &shop);
-    logged(rig, "job/shop", "db-xx-xx-xx-", 1).await;
+    logged(rig, "job/shop", "db-xxx-xxx-xxx-", 1).await;
     let volumes = listed(rig, 3).await;
     assert!(volumes.iter().any(|one| one["image_folder"] == "/state"), "{volumes:?}");
 }
@@ -276,6 +279,6 @@ async fn the_volumes_that_0_7_0_made_in_docker_are_recorded_and_their_service_wa
     rig.cluster.nodes[0].start();
     prints(&rig, &["job", "status", "shop"], "this node's volumes are in docker").await;
     let _daemon = DockerDaemon::start(&rig).await;
-    logged(&rig, "job/shop", "db-xxx-xxx-xxx-", 1).await;
+    logged(&rig, "job/shop", "db-xxxx-xxxx-xxxx-", 1).await;
     rig.power_off(0);
 }

@@ -15,7 +15,7 @@ use crate::support::program;
 const TARGET: &str = "REVOADA_ARCHIVE_TO";
 /// In seconds: longer than any version has to be opened for.
 const LEASE_TTL: i64 = 1_000_000_000;
-/// As `up --face etcd` declares it, but for checkpoints after few entries.
+/// As `up --api etcd` declares it, but for checkpoints after few entries.
 const ETCD_CLUSTER: &str = "\
 apiVersion: revoada.dev/v1
 kind: Cluster

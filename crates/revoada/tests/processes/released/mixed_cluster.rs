@@ -30,7 +30,7 @@ impl MixedCluster {
     pub async fn start(released: PathBuf) -> Self {
         println!("the released program is {}", released.display());
         let cluster = LocalCluster::new(&released);
-        cluster.run(&["up", "--detach", "--face", "etcd"]).await;
+        cluster.run(&["up", "--detach", "--api", "etcd"]).await;
         cluster.fully_redundant().await;
         Self {
             cluster,

@@ -19,5 +19,6 @@ mod etcd_writer;
 pub mod local_cluster;
 pub mod mixed_cluster;
 mod mixed_versions;
+mod old_programs;
 mod opening;
 pub mod programs;

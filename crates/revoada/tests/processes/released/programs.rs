@@ -12,7 +12,7 @@ use crate::support::left_out;
 
 /// The commit of the newest release, 0.8.0. Only it runs in clusters of mixed versions.
 const NEWEST: &str = "2e236c06";
-/// The commit of version 0.7.0, whose program makes data that has to open.
+/// The commit of version 0.7.0, whose program makes data that has to open, and is refused as a peer.
 pub const V0_7_0: &str = "68dfed06";
 
 /// The folder with `COMMIT/revoada.zst` for each version, from the root of the checkout.

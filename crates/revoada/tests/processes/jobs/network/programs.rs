@@ -188,7 +188,7 @@ async fn containers_of_the_newest_release_keep_running_and_reach_new_ones() {
     let hosts = Hosts::new(3);
     let mut rig = JobsRig::prepare_on_as(&hosts, "quorum-3m", declare_steady);
     with_podman(&mut rig);
-    rig.cluster.cluster_file = rig.cluster.cluster_file.clone().at_level(FeatureLevel::up_to(7));
+    rig.cluster.cluster_file = rig.cluster.cluster_file.clone().at_level(FeatureLevel::OLDEST_SERVED);
     fs::write(&rig.cluster.nodes[0].config.genesis, rig.cluster.cluster_file.render()).unwrap();
     for node in &mut rig.cluster.nodes {
         node.program = Some(released.display().to_string());
