@@ -5,19 +5,10 @@
 //! Rejected: a rename, which is atomic, and which such a container never sees.
 
 mod env_file;
-mod formats;
-mod functions;
-mod host;
-mod interpreter;
-mod lexer;
-mod limits;
-mod parser;
 mod sources;
 mod task_functions;
 #[cfg(test)]
 mod tests;
-mod time_layout;
-mod value;
 
 use std::fs::{File, Permissions};
 use std::io::{self, Read as _};
@@ -25,9 +16,9 @@ use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Component, Path};
 
 use base64::Engine as _;
+use revoada_go_template::{GoTemplate, TEMPLATE_BYTES_MAX, TemplateError};
 use revoada_scheduler::{NodeAssignment, StringMap, TaskTemplate};
 
-use self::limits::TEMPLATE_BYTES_MAX;
 use self::sources::TemplateSources;
 use crate::confined::ConfinedFolder;
 use crate::driver::TaskSetupError;
@@ -158,18 +149,18 @@ fn text_of(task: &TaskContext, template: &TaskTemplate, sources: &TemplateSource
             )
         })?,
     };
-    let tree = parse(template, &source)?;
-    match interpreter::run(&tree, sources, template.err_missing_key) {
+    let parsed = parse(template, &source).map_err(|error| error.to_string())?;
+    match parsed.render(sources, template.err_missing_key) {
         // The error may come from the gap that a missing value left.
         Err(_) if !sources.missing.borrow().is_empty() => Ok(String::new()),
-        result => result,
+        result => result.map_err(|error| error.to_string()),
     }
 }
 
-fn parse<'a>(template: &TaskTemplate, source: &'a str) -> Result<parser::TemplateTree<'a>, String> {
+fn parse<'a>(template: &TaskTemplate, source: &'a str) -> Result<GoTemplate<'a>, TemplateError> {
     let left = Some(template.left_delim.as_str()).filter(|left| !left.is_empty());
     let right = Some(template.right_delim.as_str()).filter(|right| !right.is_empty());
-    parser::parse(
+    GoTemplate::parse(
         source,
         left.unwrap_or("{{"),
         right.unwrap_or("}}"),

@@ -6,11 +6,9 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use revoada_core::timestamp::Timestamp;
+use revoada_go_template::{Evaluated, GoMap, GoValue, RENDER_TIME_MAX, format_utc};
 use revoada_scheduler::{JobVariable, NamespaceService, NodeAssignment};
 
-use super::limits::RENDER_TIME_MAX;
-use super::time_layout::format_utc;
-use super::value::{Evaluated, GoMap, GoValue};
 use crate::task::TaskContext;
 
 /// The path of the variable that all tasks of a namespace read.

@@ -2,10 +2,10 @@
 
 use std::time::Instant;
 
-use super::host::{HostName, TemplateHost};
+use revoada_go_template::GoValue::Bool;
+use revoada_go_template::{Evaluated, GoValue, HostName, TemplateHost};
+
 use super::sources::TemplateSources;
-use super::value::GoValue::Bool;
-use super::value::{Evaluated, GoValue};
 
 /// A function with the numbers of arguments that it takes.
 struct TaskFunction {

@@ -44,7 +44,7 @@ const ELEMENTS: &[(&str, &str)] = &[
 ];
 
 /// Formats a time, given in nanoseconds since 1970.
-pub(super) fn format_utc(time_ns: u64, layout: &str) -> Result<String, String> {
+pub fn format_utc(time_ns: u64, layout: &str) -> Result<String, String> {
     let time = Timestamp::from_nanosecond(i128::from(time_ns)).map_err(|error| error.to_string())?;
     let (mut text, mut rest) = (String::new(), layout);
     while let Some(first) = rest.chars().next() {

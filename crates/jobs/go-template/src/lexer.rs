@@ -1,13 +1,13 @@
 //! Splits a template into text and actions, and each action into tokens.
 
-use super::value::GoValue;
+use crate::value::GoValue;
 
 /// The white space that separates tokens, and that trim markers delete.
 const SPACE: [char; 4] = [' ', '\t', '\r', '\n'];
 
 /// A part of an action.
 #[derive(Debug, Clone)]
-pub(super) enum ActionToken<'a> {
+pub(crate) enum ActionToken<'a> {
     /// A keyword or a function, with the fields after it, as in `f.A`.
     Word(&'a str),
     /// `.`, `.A.B`, `$` or `$x.A`.
@@ -24,13 +24,13 @@ pub(super) enum ActionToken<'a> {
 
 /// A part of a template.
 #[derive(Debug)]
-pub(super) enum TemplatePiece<'a> {
+pub(crate) enum TemplatePiece<'a> {
     Text(&'a str),
     Action { line: usize, tokens: Vec<ActionToken<'a>> },
 }
 
 /// Splits a template whose actions stand between `left` and `right`. An error begins with its line.
-pub(super) fn split<'a>(mut rest: &'a str, left: &str, right: &str) -> Result<Vec<TemplatePiece<'a>>, String> {
+pub(crate) fn split<'a>(mut rest: &'a str, left: &str, right: &str) -> Result<Vec<TemplatePiece<'a>>, String> {
     let (mut pieces, mut line) = (Vec::new(), 1);
     while let Some((text, action)) = rest.split_once(left) {
         line += text.matches('\n').count();

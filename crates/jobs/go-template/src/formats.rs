@@ -2,11 +2,11 @@
 
 use serde_json::Value;
 
-use super::limits::WIDTH_MAX;
-use super::value::{Evaluated, GoValue, require_room, with_go_exponent};
+use crate::limits::WIDTH_MAX;
+use crate::value::{Evaluated, GoValue, require_room, with_go_exponent};
 
 /// Joins values as `print` does: with a space between two of which neither is a string.
-pub(super) fn print(values: &[GoValue]) -> String {
+pub(crate) fn print(values: &[GoValue]) -> String {
     let (mut text, mut after_string) = (String::new(), true);
     for value in values {
         let is_string = matches!(value, GoValue::Text(_));
@@ -20,7 +20,7 @@ pub(super) fn print(values: &[GoValue]) -> String {
 }
 
 /// Quotes a string as Go's source does.
-pub(super) fn quote(text: &str) -> String {
+pub(crate) fn quote(text: &str) -> String {
     let mut quoted = String::from('"');
     for letter in text.chars() {
         match "\x07\x08\x0c\n\r\t\x0b\\\"".find(letter) {
@@ -42,7 +42,7 @@ struct PrintfVerb<'a> {
 }
 
 /// Formats values as Go's `Sprintf` does, which writes its complaints into the result.
-pub(super) fn printf(mut format: &str, values: &[GoValue]) -> Evaluated {
+pub(crate) fn printf(mut format: &str, values: &[GoValue]) -> Evaluated {
     let (mut text, mut next, mut is_reordered) = (String::new(), 0, false);
     while let Some((before, mut rest)) = format.split_once('%') {
         text += before;
@@ -186,7 +186,7 @@ impl PrintfVerb<'_> {
 }
 
 /// Reads JSON. All numbers become floats, as in Go; no text is an empty map.
-pub(super) fn parse_json(text: &str) -> Evaluated {
+pub(crate) fn parse_json(text: &str) -> Evaluated {
     let parsed = serde_json::from_str(if text.is_empty() { "{}" } else { text });
     parsed.map(from_json).map_err(|error| error.to_string())
 }
@@ -225,7 +225,7 @@ fn to_json(value: &GoValue) -> Value {
 }
 
 /// Writes JSON. With `escapes_html`, as Go does by default.
-pub(super) fn json(value: &GoValue, is_pretty: bool, escapes_html: bool) -> GoValue {
+pub(crate) fn json(value: &GoValue, is_pretty: bool, escapes_html: bool) -> GoValue {
     let value = to_json(value);
     let text = if is_pretty {
         format!("{value:#}")
@@ -242,7 +242,7 @@ pub(super) fn json(value: &GoValue, is_pretty: bool, escapes_html: bool) -> GoVa
 }
 
 /// Writes YAML in block style, without the last line break.
-pub(super) fn yaml(value: &GoValue) -> GoValue {
+pub(crate) fn yaml(value: &GoValue) -> GoValue {
     yaml_lines(&to_json(value)).join("\n").into()
 }
 

@@ -2,11 +2,11 @@
 
 use std::time::Instant;
 
-use super::functions::{FunctionBody, TemplateFunction};
-use super::host::TemplateHost;
-use super::limits::{CALL_DEPTH_MAX, RENDER_TIME_MAX, STEP_BYTES, STEPS_MAX};
-use super::parser::{TemplateBranch, TemplateNode, TemplateOperand, TemplatePipeline, TemplateTerm, TemplateTree};
-use super::value::{Evaluated, GoValue, require_room};
+use crate::functions::{FunctionBody, TemplateFunction};
+use crate::host::TemplateHost;
+use crate::limits::{CALL_DEPTH_MAX, RENDER_TIME_MAX, STEP_BYTES, STEPS_MAX};
+use crate::parser::{TemplateBranch, TemplateNode, TemplateOperand, TemplatePipeline, TemplateTerm, TemplateTree};
+use crate::value::{Evaluated, GoValue, require_room};
 
 /// The way in which statements ended.
 #[derive(PartialEq)]
@@ -29,7 +29,7 @@ struct TemplateRun<'a> {
 }
 
 /// Returns the text of a template. With `is_strict`, a key that a map lacks is an error. An error begins with its line.
-pub(super) fn run(tree: &TemplateTree<'_>, host: &dyn TemplateHost, is_strict: bool) -> Result<String, String> {
+pub(crate) fn run(tree: &TemplateTree<'_>, host: &dyn TemplateHost, is_strict: bool) -> Result<String, String> {
     let mut run = TemplateRun {
         tree,
         host,
@@ -247,7 +247,7 @@ impl<'a> TemplateRun<'a> {
         let value = self.term(&operand.term, dot)?;
         let list = self.fields(value, owner)?;
         self.spend(list.weight()?)?;
-        super::functions::contains(&list, &wanted)
+        crate::functions::contains(&list, &wanted)
     }
 
     fn call(

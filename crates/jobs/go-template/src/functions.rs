@@ -12,15 +12,15 @@ use regex_lite::{Regex, RegexBuilder};
 use revoada_core::go_syntax::{parse_bool, query_escape};
 use ring::{digest, hmac};
 
-use super::formats;
-use super::host::{HostName, HostNames};
-use super::limits::{NESTING_MAX, REGEX_BYTES_MAX, REGEX_INPUT_BYTES_MAX, STEP_BYTES};
-use super::value::GoValue::{Bool, Float, Int, List, Map, Nil, Text};
-use super::value::{Evaluated, GoValue, require_room};
+use crate::formats;
+use crate::host::{HostName, HostNames};
+use crate::limits::{NESTING_MAX, REGEX_BYTES_MAX, REGEX_INPUT_BYTES_MAX, STEP_BYTES};
+use crate::value::GoValue::{Bool, Float, Int, List, Map, Nil, Text};
+use crate::value::{Evaluated, GoValue, require_room};
 
 /// A function with the numbers of arguments that it takes.
 #[derive(Clone, Copy)]
-pub(super) struct TemplateFunction {
+pub(crate) struct TemplateFunction {
     pub name: &'static str,
     least: usize,
     most: usize,
@@ -29,7 +29,7 @@ pub(super) struct TemplateFunction {
 
 /// The code of a function.
 #[derive(Clone, Copy)]
-pub(super) enum FunctionBody {
+pub(crate) enum FunctionBody {
     /// Returns the first argument with this truth without evaluating the others, or else the last one.
     FirstThatIs(bool),
     /// Looks into a value, in a time that does not depend on its size.
@@ -250,7 +250,7 @@ const SPRIG_ALIASES: [(&str, &str); 17] = [
 ];
 
 /// Returns the function with this name, or the reason why there is none.
-pub(super) fn named(name: &str, of_host: HostNames) -> Result<TemplateFunction, String> {
+pub(crate) fn named(name: &str, of_host: HostNames) -> Result<TemplateFunction, String> {
     let alias = SPRIG_ALIASES
         .iter()
         .find(|alias| name.strip_prefix("sprig_") == Some(alias.0));
@@ -407,7 +407,7 @@ fn regex_replace(regex: &Regex, replacement: &str, text: &str) -> Evaluated {
     for captures in regex.captures_iter(text) {
         let Some(found) = captures.get(0) else { continue };
         // Each search may read the whole rest of the string.
-        if started.elapsed() > super::limits::RENDER_TIME_MAX {
+        if started.elapsed() > crate::limits::RENDER_TIME_MAX {
             return Err("the expression takes too long".into());
         }
         require_room(references.saturating_mul(found.len()).saturating_add(result.len()))?;
@@ -456,7 +456,7 @@ fn count_up(a: &[GoValue]) -> Evaluated {
 }
 
 /// Returns true if a list has an item, or a string has a part.
-pub(super) fn contains(within: &GoValue, wanted: &GoValue) -> Evaluated {
+pub(crate) fn contains(within: &GoValue, wanted: &GoValue) -> Evaluated {
     Ok(Bool(match within.text() {
         Ok(text) => text.contains(wanted.text()?),
         Err(_) => within.items()?.iter().any(|item| item.equals(wanted) == Ok(true)),

@@ -5,35 +5,45 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::rc::Rc;
 
-use super::limits::{NESTING_MAX, STEP_BYTES, TEMPLATE_BYTES_MAX};
+use crate::limits::{NESTING_MAX, STEP_BYTES, TEMPLATE_BYTES_MAX};
 
 /// A value, or the reason why there is none.
-pub(super) type Evaluated = Result<GoValue, String>;
+pub type Evaluated = Result<GoValue, String>;
 
 /// A value. Cloning it is cheap.
 #[derive(Debug, Clone)]
-pub(super) enum GoValue {
+pub enum GoValue {
+    /// `nil`, and a missing value.
     Nil,
+    /// A `bool`.
     Bool(bool),
+    /// An `int`.
     Int(i64),
+    /// A `float64`.
     Float(f64),
+    /// A `string`.
     Text(Rc<str>),
+    /// A slice.
     List(Rc<[GoValue]>),
+    /// A map.
     Map(Rc<GoMap>),
+    /// A struct.
     Struct(Rc<GoStruct>),
 }
 
 /// A map with strings as keys.
 #[derive(Debug, Default)]
-pub(super) struct GoMap {
+pub struct GoMap {
+    /// Its entries, in the order in which `range` visits them.
     pub entries: BTreeMap<String, GoValue>,
-    /// The results of its methods. Only the items of a variable have some.
+    /// The results of its methods. A map that has some returns an empty item, not `nil`, for a key that it lacks.
     pub methods: Vec<(&'static str, GoValue)>,
 }
 
 /// A value with fields.
 #[derive(Debug)]
-pub(super) struct GoStruct {
+pub struct GoStruct {
+    /// Its fields, in the order in which they are printed.
     pub fields: Vec<(&'static str, GoValue)>,
     /// The result of its method `String`. Functions take it in place of a string.
     pub text: Option<Rc<str>>,
@@ -52,40 +62,44 @@ impl From<String> for GoValue {
 }
 
 /// Returns the error for a value past the limit.
-pub(super) fn too_large() -> String {
+pub(crate) fn too_large() -> String {
     format!("the result is larger than {} MiB", TEMPLATE_BYTES_MAX >> 20)
 }
 
 /// Refuses a result of this size before it is built.
-pub(super) fn require_room(bytes: usize) -> Result<(), String> {
+pub(crate) fn require_room(bytes: usize) -> Result<(), String> {
     (bytes <= TEMPLATE_BYTES_MAX).then_some(()).ok_or_else(too_large)
 }
 
 impl GoValue {
+    /// Makes a slice.
     pub fn list(items: Vec<Self>) -> Self {
         Self::List(items.into())
     }
 
+    /// Makes a slice of strings.
     pub fn strings(items: &[String]) -> Self {
         Self::List(items.iter().map(|item| item.as_str().into()).collect())
     }
 
+    /// Makes a map without methods.
     pub fn map(entries: BTreeMap<String, Self>) -> Self {
         let methods = Vec::new();
         Self::Map(Rc::new(GoMap { entries, methods }))
     }
 
+    /// Makes a struct, which prints as `text` if it has that.
     pub fn record(fields: Vec<(&'static str, Self)>, text: Option<&str>) -> Self {
         let text = text.map(Rc::from);
         Self::Struct(Rc::new(GoStruct { fields, text }))
     }
 
-    pub fn count(number: usize) -> Self {
+    pub(crate) fn count(number: usize) -> Self {
         Self::Int(i64::try_from(number).unwrap_or(i64::MAX))
     }
 
     /// Returns the name of its type in Go.
-    pub const fn kind(&self) -> &'static str {
+    pub(crate) const fn kind(&self) -> &'static str {
         match self {
             Self::Nil => "nil",
             Self::Bool(_) => "bool",
@@ -99,7 +113,7 @@ impl GoValue {
     }
 
     /// Returns true if `if` takes its first branch.
-    pub fn is_true(&self) -> bool {
+    pub(crate) fn is_true(&self) -> bool {
         match self {
             Self::Nil => false,
             Self::Bool(value) => *value,
@@ -112,10 +126,11 @@ impl GoValue {
         }
     }
 
-    pub fn mismatch(&self, expected: &str) -> String {
+    pub(crate) fn mismatch(&self, expected: &str) -> String {
         format!("wrong type for value; expected {expected}; got {}", self.kind())
     }
 
+    /// Returns it as a string.
     pub fn text(&self) -> Result<&str, String> {
         match self {
             Self::Text(text) => Ok(text),
@@ -124,7 +139,7 @@ impl GoValue {
         }
     }
 
-    pub fn int(&self) -> Result<i64, String> {
+    pub(crate) fn int(&self) -> Result<i64, String> {
         match self {
             Self::Int(number) => Ok(*number),
             _ => Err(self.mismatch("int")),
@@ -136,7 +151,7 @@ impl GoValue {
         usize::try_from(self.int()?).map_err(|_| format!("{self} is negative"))
     }
 
-    pub fn float(&self) -> Result<f64, String> {
+    pub(crate) fn float(&self) -> Result<f64, String> {
         match self {
             Self::Int(number) => Ok(*number as f64),
             Self::Float(number) => Ok(*number),
@@ -144,7 +159,7 @@ impl GoValue {
         }
     }
 
-    pub fn items(&self) -> Result<&[Self], String> {
+    pub(crate) fn items(&self) -> Result<&[Self], String> {
         match self {
             Self::List(items) => Ok(items),
             Self::Nil => Ok(&[]),
@@ -152,7 +167,7 @@ impl GoValue {
         }
     }
 
-    pub fn entries(&self) -> Result<&BTreeMap<String, Self>, String> {
+    pub(crate) fn entries(&self) -> Result<&BTreeMap<String, Self>, String> {
         match self {
             Self::Map(map) => Ok(&map.entries),
             _ => Err(self.mismatch("map")),
@@ -160,7 +175,7 @@ impl GoValue {
     }
 
     /// Returns a field, a method's result or a map's entry. With `is_strict`, a key that a map lacks is an error.
-    pub fn field(&self, name: &str, is_strict: bool) -> Evaluated {
+    pub(crate) fn field(&self, name: &str, is_strict: bool) -> Evaluated {
         let named = |fields: &[(&str, Self)]| fields.iter().find(|field| field.0 == name).map(|field| field.1.clone());
         let found = match self {
             Self::Map(map) => match named(&map.methods).or_else(|| map.entries.get(name).cloned()) {
@@ -176,7 +191,7 @@ impl GoValue {
     }
 
     /// Orders two numbers or two strings.
-    pub fn compare(&self, other: &Self) -> Result<Ordering, String> {
+    pub(crate) fn compare(&self, other: &Self) -> Result<Ordering, String> {
         let order = match (self, other, self.text(), other.text()) {
             (Self::Int(a), Self::Int(b), ..) => Some(a.cmp(b)),
             (_, _, Ok(a), Ok(b)) => Some(a.cmp(b)),
@@ -191,7 +206,7 @@ impl GoValue {
         })
     }
 
-    pub fn equals(&self, other: &Self) -> Result<bool, String> {
+    pub(crate) fn equals(&self, other: &Self) -> Result<bool, String> {
         match (self, other) {
             (Self::Nil, Self::Nil) => Ok(true),
             (Self::Nil, _) | (_, Self::Nil) => Ok(false),
@@ -201,7 +216,7 @@ impl GoValue {
     }
 
     /// Returns its size with all its parts, counting shared ones each time; an error past the limits of size and nesting.
-    pub fn weight(&self) -> Result<usize, String> {
+    pub(crate) fn weight(&self) -> Result<usize, String> {
         let mut bytes = 0;
         self.weigh(0, &mut bytes).map(|()| bytes)
     }
@@ -227,7 +242,7 @@ impl GoValue {
 
 impl GoMap {
     /// Returns the value of a key that it lacks.
-    pub fn zero(&self) -> GoValue {
+    pub(crate) fn zero(&self) -> GoValue {
         if self.methods.is_empty() {
             return GoValue::Nil;
         }
@@ -236,7 +251,7 @@ impl GoMap {
 }
 
 /// Rewrites Rust's `1.5e3` as Go's `1.5e+03`.
-pub(super) fn with_go_exponent(number: &str) -> String {
+pub(crate) fn with_go_exponent(number: &str) -> String {
     match number
         .split_once('e')
         .map(|(digits, power)| (digits, power.parse::<i32>()))

@@ -2,20 +2,20 @@
 
 use std::collections::BTreeMap;
 
-use super::functions::{self, TemplateFunction};
-use super::host::HostNames;
-use super::lexer::{self, ActionToken, TemplatePiece};
-use super::limits::NESTING_MAX;
-use super::value::GoValue;
+use crate::functions::{self, TemplateFunction};
+use crate::host::HostNames;
+use crate::lexer::{self, ActionToken, TemplatePiece};
+use crate::limits::NESTING_MAX;
+use crate::value::GoValue;
 
 /// A template, and those that it defines.
-pub(super) struct TemplateTree<'a> {
+pub(crate) struct TemplateTree<'a> {
     pub body: Vec<TemplateNode<'a>>,
     pub defined: BTreeMap<String, Vec<TemplateNode<'a>>>,
 }
 
 /// A statement.
-pub(super) enum TemplateNode<'a> {
+pub(crate) enum TemplateNode<'a> {
     Text(&'a str),
     Action(TemplatePipeline<'a>),
     /// An `if` or a `with`, its `else if` and `else with`, and its `else`.
@@ -28,7 +28,7 @@ pub(super) enum TemplateNode<'a> {
 }
 
 /// A condition with its statements.
-pub(super) struct TemplateBranch<'a> {
+pub(crate) struct TemplateBranch<'a> {
     /// The condition's value becomes `.`.
     pub sets_dot: bool,
     pub condition: TemplatePipeline<'a>,
@@ -36,7 +36,7 @@ pub(super) struct TemplateBranch<'a> {
 }
 
 /// Commands of which each gets the result of the one before as its last argument.
-pub(super) struct TemplatePipeline<'a> {
+pub(crate) struct TemplatePipeline<'a> {
     pub line: usize,
     /// The variables that get its result.
     pub variables: Vec<&'a str>,
@@ -47,13 +47,13 @@ pub(super) struct TemplatePipeline<'a> {
 }
 
 /// A term, and the fields after it as `A.B`.
-pub(super) struct TemplateOperand<'a> {
+pub(crate) struct TemplateOperand<'a> {
     pub term: TemplateTerm<'a>,
     pub fields: &'a str,
 }
 
 /// The start of an operand.
-pub(super) enum TemplateTerm<'a> {
+pub(crate) enum TemplateTerm<'a> {
     Dot,
     Variable(&'a str),
     Literal(GoValue),
@@ -78,7 +78,7 @@ struct TemplateParser<'a> {
 }
 
 /// Reads a template. An error begins with its line.
-pub(super) fn parse<'a>(
+pub(crate) fn parse<'a>(
     text: &'a str,
     left: &str,
     right: &str,

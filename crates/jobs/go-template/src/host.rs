@@ -2,11 +2,11 @@
 
 use std::time::Instant;
 
-use super::value::{Evaluated, GoValue};
+use crate::value::{Evaluated, GoValue};
 
 /// The host's meaning of a name that is no built-in function.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum HostName {
+pub enum HostName {
     /// A function that [`TemplateHost::call`] runs.
     Function {
         /// Its name.
@@ -21,16 +21,16 @@ pub(super) enum HostName {
 }
 
 /// Looks a name up. It needs no data, so a template can be checked before it is rendered.
-pub(super) type HostNames = fn(&str) -> Option<HostName>;
+pub type HostNames = fn(&str) -> Option<HostName>;
 
 /// The data and the time of one rendering.
-pub(super) trait TemplateHost {
+pub trait TemplateHost {
     /// Runs a function of its [`HostNames`], with a number of arguments that the function takes.
     fn call(&self, name: &str, arguments: &[GoValue]) -> Evaluated;
 
     /// Returns the number of items that a call may search. They count against the template's steps.
     fn item_count(&self) -> usize;
 
-    /// Returns the end of the time for rendering: [`RENDER_TIME_MAX`](super::limits::RENDER_TIME_MAX) after its start.
+    /// Returns the end of the time for rendering: [`RENDER_TIME_MAX`](crate::RENDER_TIME_MAX) after its start.
     fn deadline(&self) -> Instant;
 }
