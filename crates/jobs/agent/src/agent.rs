@@ -447,7 +447,7 @@ impl NodeAgent {
         self.detach().await;
         self.stop_copies().await;
         let folder = self.shared.settings.folder.clone();
-        task::blocking(move || network::lender::stop(&folder)).await;
+        task::blocking(move || revoada_holder::lender::stop(&folder)).await;
     }
 
     pub(crate) fn usage(&self) -> &NodeUsage {

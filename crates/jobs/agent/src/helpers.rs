@@ -1,7 +1,7 @@
 //! The entry points of processes that have no agent: the hidden command `revoada task`, and the end of a node's tasks.
 
 use std::ffi::OsString;
-use std::io::{self, Write as _};
+use std::io;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Command, ExitCode};
@@ -11,18 +11,13 @@ use revoada_supervise::reservation::{Demotion, Tenant};
 use revoada_system::helper::cgroup;
 
 use crate::supervisor::{self, guard, halt};
-use crate::{backup, confinement, containers, folders};
-use crate::{mirrors, network, volumes};
+use crate::{backup, confinement, containers, folders, mirrors, volumes};
 
 /// Runs a supervisor or another process of the agent, by the arguments behind `revoada task`. Call it before any thread is
 /// started, and before any file is opened: most of them close all descriptors but the standard three.
 pub fn helper_main(arguments: &[OsString]) -> ExitCode {
     let (name, rest) = arguments.split_first().unzip();
     let result = match (name.and_then(|name| name.to_str()), rest.unwrap_or_default()) {
-        (Some("network"), rest) => return network::holder_main(rest),
-        (Some("gateway"), [folder]) => network::lender::lender_main(folder.as_ref()),
-        (Some("rules-trial"), []) => return network::rules_trial::main(),
-        (Some("hosts"), []) => writeln!(io::stdout(), "{}", network::holder::describe()),
         (Some("tenant"), [program, rest @ ..]) => {
             cgroup::leave_service();
             Demotion::of(Tenant::Program).apply();
@@ -72,7 +67,7 @@ pub fn kill_tasks(folder: &Path, gently: bool) -> io::Result<usize> {
     };
     let count = halt::halt(folder, &folders::allocation_ids(folder), gently);
     let switch = revoada_switch::end_switch(&folder.join(revoada_switch::FOLDER_NAME));
-    network::lender::stop(folder);
+    revoada_holder::lender::stop(folder);
     let removed = containers::remove_all(folder).and(mirrors::binding::unbind_all(folder));
     cut.and(removed)
         .and(switch)

@@ -57,7 +57,8 @@ pub struct AgentSettings {
     pub region: String,
     /// The folder of its allocations, which the agent creates and owns. It is absolute.
     pub folder: PathBuf,
-    /// The program whose hidden command `task ARGUMENTS…` calls [`helper_main`](crate::helper_main).
+    /// The program whose hidden command `task ARGUMENTS…` runs the holders, the engines of copies, and
+    /// [`helper_main`](crate::helper_main).
     pub program: PathBuf,
     /// The address of its allocations' ports.
     pub address: NodeAddress,

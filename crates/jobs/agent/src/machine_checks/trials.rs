@@ -4,10 +4,10 @@ use std::process::Stdio;
 
 use futures::future::BoxFuture;
 use revoada_core::error::ErrorChain;
+use revoada_holder::rules_trial;
 use revoada_mirror_engine::{CopyEngine, EngineError};
 use revoada_scheduler::{MachineCheck, MachineCheckState};
 
-use crate::network::rules_trial;
 use crate::settings::{AgentRole, AgentSettings};
 
 /// A check that holds for a boot and a program once it has passed.

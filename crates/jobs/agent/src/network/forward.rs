@@ -13,13 +13,13 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use parking_lot::Mutex;
+use revoada_holder::protocol::HolderRequest;
 use revoada_net::byte_stream::ByteStream;
 use revoada_scheduler::WorkId;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::holder::HolderRequest;
 use super::service_rules::{ProxyTarget, ServiceDirectory};
 use crate::duplex;
 use crate::settings::PeerDialer;

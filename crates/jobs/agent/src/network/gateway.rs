@@ -1,6 +1,6 @@
 //! The node's own way into the network between containers, for its ingress and its node ports.
 //!
-//! The [lender](super::lender) has the node's gateway address, and makes sockets with it. Replicas without an address, and all
+//! The [`lender`] has the node's gateway address, and makes sockets with it. Replicas without an address, and all
 //! replicas on a machine that cannot run the lender, are reached through the agent's proxy.
 
 use std::convert::Infallible;
@@ -10,6 +10,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use revoada_holder::lender::{self, CONTROL_SOCKET_FILE, LenderOrder};
+use revoada_holder::protocol::{DEVICE_SOCKET_FILE, receive_socket};
+use revoada_holder::tables::InterfaceAddress;
 use revoada_net::backoff::Backoff;
 use revoada_net::byte_stream::ByteStream;
 use revoada_net::listener;
@@ -21,9 +24,6 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::forward::{self, DIAL_TIME, PeerRoutes};
-use super::holder::{DEVICE_SOCKET_FILE, receive_socket};
-use super::lender::{self, CONTROL_SOCKET_FILE, LenderOrder};
-use super::tables::InterfaceAddress;
 use crate::settings::AgentSettings;
 use crate::supervisor::link::HelperLink;
 use crate::supervisor::protocol::line;

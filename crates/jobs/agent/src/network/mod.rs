@@ -4,32 +4,9 @@
 //! container has no image to download: it runs this program, with the machine's libraries mounted read-only. Rejected: podman's
 //! pods, which Docker does not have.
 //!
-//! The holder also has the allocation's TUN device, its name server, its firewall and the rules of its services. The agent only
-//! tells it their contents.
+//! The holder also has the allocation's TUN device, its name server, its firewall and the rules of its services. Its program is
+//! in [`revoada_holder`]; the agent only tells it their contents.
 
-// In the holder's process.
-mod balancer;
-mod conntrack;
-mod dns;
-mod dns_server;
-mod firewall;
-pub(crate) mod holder;
-#[expect(unsafe_code, reason = "ioctl has no safe form")]
-mod interface;
-mod netlink;
-mod nftables;
-mod resolver_file;
-mod sockets;
-mod stack;
-mod tables;
-
-// In the gateway's process.
-pub(crate) mod lender;
-
-// In a process of its own.
-pub(crate) mod rules_trial;
-
-// In the node's process.
 mod forward;
 pub(crate) mod gateway;
 mod service_rules;
@@ -37,18 +14,17 @@ mod task_files;
 pub(crate) mod tun_detection;
 mod view_follower;
 
-use std::ffi::OsString;
 use std::fs::Permissions;
 use std::io;
 use std::net::Ipv4Addr;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use revoada_core::error::ErrorChain;
+use revoada_holder::protocol::{self, DEVICE_SOCKET_FILE, HolderAnswer, HolderRequest};
 use revoada_net::backoff::Backoff;
 use revoada_net::byte_stream::ByteStream;
 use revoada_scheduler::NetworkView;
@@ -56,7 +32,6 @@ use tokio::sync::watch;
 
 use self::forward::{PeerConnections, PeerRoutes};
 use self::gateway::NodeGateway;
-use self::holder::{DEVICE_SOCKET_FILE, HolderAnswer, HolderRequest};
 use self::service_rules::ServiceDirectory;
 use self::view_follower::ViewFollower;
 use crate::containers::arguments::{self, EngineFlags};
@@ -195,7 +170,7 @@ impl GroupNetwork for SharedNetwork {
         drop(tokio::fs::remove_file(lost_network_file(of, &identity::container_name(of, &task.spec.name))).await);
         self.starts.send_replace(());
         Box::pin(self.apply(of, &mut follower)).await?;
-        let status = holder::inspect(&self.socket).await.map_err(silent)?;
+        let status = protocol::inspect(&self.socket).await.map_err(silent)?;
         let hosts = task_files::hosts(engine, &description, &extra, &status)?;
         let (folder, runtime) = (containers::task_files(task), of.runtime.clone());
         blocking(move || {
@@ -385,7 +360,7 @@ async fn lacks_name_server(socket: &Path, of: &AllocationContext) -> io::Result<
     if of.allocation.address.is_some() {
         return Ok(false);
     }
-    match holder::inspect(socket).await {
+    match protocol::inspect(socket).await {
         Ok(status) => Ok(status.settings.is_none() && of.version.job.is_networked(&of.group)),
         // A holder of 0.7.0 closes the connection at a request that it does not know.
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(true),
@@ -459,19 +434,4 @@ fn settings_flags(task: &TaskContext, flags: &mut EngineFlags) -> Result<(), Str
     let mac_address = options.text("mac_address")?.or(options.text("static_mac")?);
     flags.set_each("mac-address", mac_address.as_slice());
     flags.resolver(task, options)
-}
-
-/// Runs `revoada task network SOCKET`, the holder of an allocation's network.
-pub(crate) fn holder_main(arguments: &[OsString]) -> ExitCode {
-    let [socket] = arguments else {
-        eprintln!("usage: revoada task network SOCKET");
-        return ExitCode::from(2);
-    };
-    match holder::serve(Path::new(socket)) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("cannot serve {}: {error}", socket.display());
-            ExitCode::FAILURE
-        }
-    }
 }

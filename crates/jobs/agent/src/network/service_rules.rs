@@ -7,11 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::sync::Arc;
 
+use revoada_holder::protocol::PORTS_MAX;
+use revoada_holder::tables::{CLOSED, PROXY, SERVICE_TARGETS_MAX, ServiceRule, ServiceTable, ServiceTarget};
 use revoada_scheduler::{NetworkView, PortProtocol, RoutedPort, ServiceBackend, ServiceRoute, WorkId};
-
-use super::balancer::{SERVICE_TARGETS_MAX, ServiceTable};
-use super::holder::PORTS_MAX;
-use super::tables::{CLOSED, PROXY, ServiceRule, ServiceTarget};
 
 /// A port of an allocation.
 pub(super) struct ProxyTarget {

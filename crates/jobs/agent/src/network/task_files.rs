@@ -6,8 +6,9 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-use super::resolver_file::{self, RESOLV_CONF};
-use super::tables::HolderStatus;
+use revoada_holder::resolver_file::{self, RESOLV_CONF};
+use revoada_holder::tables::HolderStatus;
+
 use crate::containers::arguments::{ExtraHost, HOST_GATEWAY};
 use crate::containers::engine::EngineClient;
 use crate::containers::host_gateway;

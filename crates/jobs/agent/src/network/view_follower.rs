@@ -8,11 +8,11 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 use std::sync::Arc;
 
+use revoada_holder::protocol::HolderRequest;
+use revoada_holder::tables::{InterfaceAddress, NetworkSettings, NetworkTables, PublishedPort, TableChange};
 use revoada_scheduler::{AllocationNetwork, CLUSTER_DOMAIN, NamespacedName, NetworkView, PortProtocol};
 
-use super::holder::HolderRequest;
 use super::service_rules::ServiceDirectory;
-use super::tables::{InterfaceAddress, NetworkSettings, NetworkTables, PublishedPort, TableChange};
 use crate::task::AllocationContext;
 
 /// The state that a holder has got from this agent. After an error, begin with a new one.

@@ -52,6 +52,9 @@ macro_rules! tests {
 
 fn main() -> ExitCode {
     let arguments: Vec<_> = std::env::args_os().skip(1).collect();
+    if arguments == ["task", "rules-trial"] {
+        return revoada_holder::rules_trial_main(&[]);
+    }
     if arguments.first().is_some_and(|first| first == "task") {
         return revoada_agent::helper_main(&arguments[1..]);
     }

@@ -20,8 +20,12 @@ const HELPERS: &[(&[&str], HelperMain)] = &[
     (&["guard"], guard_main),
     (&[revoada_floating::KEEPER_COMMAND], revoada_floating::keeper_main),
     (&["task", "detached"], detached_main),
+    (&["task", "gateway"], revoada_holder::gateway_main),
+    (&["task", "hosts"], revoada_holder::hosts_main),
     (&["task", "ingress"], ingress_main),
     (&["task", "mirror"], revoada_mirror_engine::engine_main),
+    (&["task", "network"], revoada_holder::holder_main),
+    (&["task", "rules-trial"], revoada_holder::rules_trial_main),
     (&["task", "switch"], revoada_switch::switch_main),
     // The supervisors of tasks, and the agent's other processes.
     (&["task"], revoada_agent::helper_main),

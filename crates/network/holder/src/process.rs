@@ -1,4 +1,4 @@
-//! The process that holds an allocation's network, in a container of its own, and the agent's way to it.
+//! The process that holds an allocation's network, in a container of its own.
 //!
 //! It does inside the network what the agent cannot do from outside, and passes sockets out over a Unix socket: one request for
 //! each connection. That works alike for root, for rootless engines, and for a user who may only talk to Docker's daemon.
@@ -6,9 +6,9 @@
 
 use std::collections::BTreeMap;
 use std::fs::Permissions;
-use std::io::{self, BufRead as _, BufReader, IoSlice, Read as _, Write as _};
+use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
@@ -21,143 +21,22 @@ use revoada_system::socket_table::listening_sockets;
 use revoada_system::{helper, route_table};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::Signal;
-use serde::{Deserialize, Serialize};
-use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, Interest};
 
-use super::resolver_file::RESOLV_CONF;
-use super::sockets::listening_addresses;
-use super::stack::NetworkStack;
-use super::tables::{HolderStatus, NetworkSettings, NetworkTables, PROXY, TableChange};
+use crate::protocol::{
+    DEVICE_SOCKET_FILE, HEARTBEAT_INTERVAL, HolderRequest, LINE_BYTES_MAX, PORTS_MAX, PROTOCOL_VERSION, REQUEST_TIME,
+    TAKES_HEARTBEATS, line_of, send_socket,
+};
+use crate::resolver_file::RESOLV_CONF;
+use crate::sockets::listening_addresses;
+use crate::stack::NetworkStack;
+use crate::tables::{HolderStatus, PROXY};
 
-/// The version of the protocol.
-const PROTOCOL_VERSION: u32 = 2;
-/// The name of the socket beside the holder's own on which it lends its TUN device to the switch.
-pub(super) const DEVICE_SOCKET_FILE: &str = "tun";
-/// Time limit of a request.
-const REQUEST_TIME: Duration = Duration::from_secs(10);
-/// The longest request, and the longest line of an answer.
-const LINE_BYTES_MAX: u64 = 32 << 20;
-/// The most ports of an allocation that are reported.
-pub(super) const PORTS_MAX: usize = 64;
 /// The shortest time between two checks of the ports. It grows with the time since a task's start.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(40);
 /// The longest time between two checks of the ports.
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(2);
-/// The interval at which the agent sends a heartbeat.
-const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
 /// Time without an agent after which the holder exits and frees the ports. The supervisors have stopped the tasks by then.
 const ORPHAN_TIME: Duration = TASKS_OUTLIVE_NODE.saturating_add(HEARTBEAT_INTERVAL);
-/// The answer to [`HolderRequest::KeepAlive`]. An agent of 0.8.0 sends heartbeats only after it.
-const TAKES_HEARTBEATS: &str = "heartbeats";
-
-/// A request to the holder. A holder outlives upgrades of its node, so a test pins the JSON of each.
-#[derive(Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) enum HolderRequest {
-    /// Returns the result of [`describe`].
-    Describe,
-    /// Returns the listener at [`PROXY`].
-    Listen,
-    /// Returns a connection to a port of the network.
-    Connect(u16),
-    /// Keeps the holder alive as long as heartbeats arrive on the connection.
-    /// With `true`, a line follows whenever the listening ports change.
-    #[serde(rename = "Attend")]
-    KeepAlive(bool),
-    /// Returns its [`HolderStatus`] as JSON.
-    Inspect,
-    /// Creates the device, closes the engine's network, and starts the name server.
-    Configure(NetworkSettings),
-    /// Replaces its names and services.
-    Replace(NetworkTables),
-    /// Changes some of them.
-    Change(TableChange),
-    /// Aborts the connections with these allocations, which have ended.
-    Abort(Vec<Ipv4Addr>),
-}
-
-/// The answer of the holder.
-pub(crate) struct HolderAnswer {
-    /// Its text.
-    pub text: String,
-    socket: Option<OwnedFd>,
-    rest: tokio::io::BufReader<tokio::net::UnixStream>,
-}
-
-impl HolderRequest {
-    /// Sends it to the holder with this socket.
-    pub async fn send(&self, path: &Path) -> io::Result<HolderAnswer> {
-        let exchange = async {
-            let mut stream = revoada_system::unix_socket::connect(path).await?;
-            stream.write_all(&line_of(self)?).await?;
-            let socket = receive_socket(&stream).await?;
-            let mut answer = HolderAnswer {
-                text: String::new(),
-                socket,
-                rest: tokio::io::BufReader::new(stream),
-            };
-            let result: Result<String, String> = serde_json::from_slice(answer.line().await?.as_bytes())?;
-            answer.text = result.map_err(io::Error::other)?;
-            Ok(answer)
-        };
-        tokio::time::timeout(REQUEST_TIME, Box::pin(exchange)).await?
-    }
-}
-
-/// Returns the status of the holder with this socket.
-pub(super) async fn inspect(path: &Path) -> io::Result<HolderStatus> {
-    let answer = HolderRequest::Inspect.send(path).await?;
-    Ok(serde_json::from_slice(answer.text.as_bytes())?)
-}
-
-impl HolderAnswer {
-    async fn line(&mut self) -> io::Result<String> {
-        let mut line = String::new();
-        match (&mut self.rest).take(LINE_BYTES_MAX).read_line(&mut line).await? {
-            0 => Err(io::ErrorKind::UnexpectedEof.into()),
-            _ => Ok(line),
-        }
-    }
-
-    /// Waits for the next list of listening ports, and sends heartbeats meanwhile.
-    pub async fn ports(&mut self) -> io::Result<Vec<u16>> {
-        loop {
-            self.rest.get_mut().write_all(b"\n").await?;
-            if tokio::time::timeout(HEARTBEAT_INTERVAL, self.rest.fill_buf())
-                .await
-                .is_ok()
-            {
-                break;
-            }
-        }
-        Ok(serde_json::from_slice(self.line().await?.as_bytes())?)
-    }
-
-    /// Returns the socket that came with it, for a runtime.
-    pub fn into_socket(self) -> io::Result<OwnedFd> {
-        let socket = self
-            .socket
-            .ok_or_else(|| io::Error::other("the node has too many open files"))?;
-        rustix::io::ioctl_fionbio(&socket, true)?;
-        Ok(socket)
-    }
-}
-
-fn line_of(value: &impl Serialize) -> io::Result<Vec<u8>> {
-    let mut line = serde_json::to_vec(value)?;
-    line.push(b'\n');
-    Ok(line)
-}
-
-/// Reads the first byte of an answer, which carries its socket.
-pub(super) async fn receive_socket(stream: &tokio::net::UnixStream) -> io::Result<Option<OwnedFd>> {
-    let receive = || helper::receive_with_descriptor(stream, &mut [0]);
-    Ok(stream.async_io(Interest::READABLE, receive).await?.descriptor)
-}
-
-/// Sends one byte, and a socket with it.
-pub(super) fn send_socket(stream: &UnixStream, byte: u8, socket: Option<&OwnedFd>) -> io::Result<()> {
-    helper::send_with_descriptor(stream, &[IoSlice::new(&[byte])], socket.map(AsFd::as_fd)).map(drop)
-}
 
 /// The state of the holder.
 struct NetworkHolder {
@@ -171,7 +50,7 @@ struct NetworkHolder {
 }
 
 /// Serves requests on a socket, until SIGTERM arrives or no agent has shown life for [`ORPHAN_TIME`].
-pub(super) fn serve(path: &Path) -> io::Result<()> {
+pub(crate) fn serve(path: &Path) -> io::Result<()> {
     // The first process of a container ignores the signals that it does not take. The threads inherit the mask.
     let (signals, start) = (
         helper::signals::receive_signals(&[Signal::TERM, Signal::INT])?,
@@ -350,80 +229,7 @@ fn listening_ports() -> BTreeMap<u16, IpAddr> {
 
 #[cfg(test)]
 mod tests {
-    use revoada_scheduler::PortProtocol;
-
-    use super::super::tables::{InterfaceAddress, PublishedPort, ServiceRule, ServiceTarget};
     use super::*;
-
-    /// Each line is what a released agent sends to a released holder. Add lines, and never edit one.
-    const PINNED_REQUESTS: &str = r#""Describe"
-"Listen"
-{"Connect":80}
-{"Attend":true}
-"Inspect"
-{"Configure":{"device":{"address":"10.0.0.7","prefix_length":16},"published":[{"protocol":"udp","port":53,"is_loopback":true}],"is_internal":true,"is_disconnected":false,"own_domains":["a"],"search_domains":["b"]}}
-{"Replace":{"names":{"db":["10.0.0.7"]},"services":{"10.0.0.7":[{"protocol":"tcp","port":80,"targets":[{"address":"10.0.0.7","port":81}]}]}}}
-{"Change":{"names":{"db":null},"services":{"10.0.0.7":null}}}
-{"Abort":["10.0.0.7"]}
-"#;
-
-    #[test]
-    fn the_requests_keep_their_bytes() {
-        let (address, port) = (Ipv4Addr::new(10, 0, 0, 7), Some(80));
-        let settings = NetworkSettings {
-            device: Some(InterfaceAddress {
-                address,
-                prefix_length: 16,
-            }),
-            published: vec![PublishedPort {
-                protocol: PortProtocol::Udp,
-                port: 53,
-                is_loopback: true,
-            }],
-            is_internal: true,
-            own_domains: vec!["a".to_owned()],
-            search_domains: vec!["b".to_owned()],
-            is_disconnected: false,
-        };
-        let targets = vec![ServiceTarget {
-            address,
-            port: Some(81),
-        }];
-        let tables = NetworkTables {
-            names: [("db".to_owned(), vec![address])].into(),
-            services: [(
-                address,
-                vec![ServiceRule {
-                    protocol: Some(PortProtocol::Tcp),
-                    port,
-                    targets,
-                }],
-            )]
-            .into(),
-        };
-        let requests = [
-            HolderRequest::Describe,
-            HolderRequest::Listen,
-            HolderRequest::Connect(80),
-            HolderRequest::KeepAlive(true),
-            HolderRequest::Inspect,
-            HolderRequest::Configure(settings),
-            HolderRequest::Replace(tables.clone()),
-            HolderRequest::Change(tables.change_to(&NetworkTables::default())),
-            HolderRequest::Abort(vec![address]),
-        ];
-        assert_eq!(requests.len(), PINNED_REQUESTS.lines().count());
-        for (request, line) in requests.iter().zip(PINNED_REQUESTS.lines()) {
-            assert_eq!(serde_json::to_string(request).unwrap(), line);
-            assert_eq!(serde_json::from_str::<HolderRequest>(line).unwrap(), *request);
-        }
-    }
-
-    #[test]
-    fn the_status_keeps_its_bytes() {
-        let pinned = r#"{"version":0,"hostname":"","resolv_conf":"","settings":null}"#;
-        assert_eq!(serde_json::to_string(&HolderStatus::default()).unwrap(), pinned);
-    }
 
     #[test]
     fn listeners_on_the_loopback_address_are_not_offered_to_other_groups() {

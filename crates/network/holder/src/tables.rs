@@ -10,14 +10,21 @@ use revoada_scheduler::PortProtocol;
 use serde::{Deserialize, Serialize};
 
 /// The listener in each network for connections that go through the agent's proxy. No protocol has its port.
-pub(crate) const PROXY: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::new(127, 77, 0, 1), 4);
+pub const PROXY: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::new(127, 77, 0, 1), 4);
 /// A port without a listener, which refuses connections.
-pub(crate) const CLOSED: SocketAddrV4 = SocketAddrV4::new(*PROXY.ip(), 6);
+pub const CLOSED: SocketAddrV4 = SocketAddrV4::new(*PROXY.ip(), 6);
+/// The most targets in all rules of one service. Each takes up to 480 bytes of a transaction of nftables.
+pub const SERVICE_TARGETS_MAX: usize = 768;
+
+/// The rules of each service's address.
+pub type ServiceTable = BTreeMap<Ipv4Addr, Vec<ServiceRule>>;
 
 /// An address with the length of its network's prefix, as in `10.0.0.7/16`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct InterfaceAddress {
+pub struct InterfaceAddress {
+    /// The address.
     pub address: Ipv4Addr,
+    /// The number of bits that all addresses of its network share.
     pub prefix_length: u8,
 }
 
@@ -36,7 +43,7 @@ impl InterfaceAddress {
 /// The settings of an allocation's network.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct NetworkSettings {
+pub struct NetworkSettings {
     /// The address of the TUN device, with the prefix of the cluster's range; none for no device. It never changes.
     pub device: Option<InterfaceAddress>,
     /// The ports that accept connections over the engine's own network.
@@ -53,7 +60,8 @@ pub(crate) struct NetworkSettings {
 
 /// A port of a container that the engine publishes.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct PublishedPort {
+pub struct PublishedPort {
+    /// Its protocol.
     pub protocol: PortProtocol,
     /// Its number in the container.
     pub port: u16,
@@ -64,7 +72,7 @@ pub(crate) struct PublishedPort {
 /// A rule for new connections to a service's address. The first one that matches applies.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct ServiceRule {
+pub struct ServiceRule {
     /// Their protocol; none for all, which includes ICMP.
     pub protocol: Option<PortProtocol>,
     /// Their port, which needs a protocol; none for all.
@@ -75,7 +83,8 @@ pub(crate) struct ServiceRule {
 
 /// A destination of a service's connections.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
-pub(crate) struct ServiceTarget {
+pub struct ServiceTarget {
+    /// Its address.
     pub address: Ipv4Addr,
     /// Its port; none for the one that the client has dialled.
     pub port: Option<u16>,
@@ -84,7 +93,7 @@ pub(crate) struct ServiceTarget {
 /// The names and services that an allocation sees.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct NetworkTables {
+pub struct NetworkTables {
     /// The addresses of each name, which is in lower case and has no dot at its end.
     pub names: BTreeMap<String, Vec<Ipv4Addr>>,
     /// The rules of each service's address.
@@ -94,8 +103,10 @@ pub(crate) struct NetworkTables {
 /// The difference between two [`NetworkTables`]. An entry without a value is deleted.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct TableChange {
+pub struct TableChange {
+    /// The names that have changed.
     pub names: BTreeMap<String, Option<Vec<Ipv4Addr>>>,
+    /// The services that have changed.
     pub services: BTreeMap<Ipv4Addr, Option<Vec<ServiceRule>>>,
 }
 
@@ -122,7 +133,7 @@ fn difference<K: Ord + Clone, V: PartialEq + Clone>(
 /// A holder's description of itself.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct HolderStatus {
+pub struct HolderStatus {
     /// The version of its protocol.
     pub version: u32,
     /// The host name of its containers.

@@ -7,8 +7,8 @@ use std::net::Ipv4Addr;
 
 use revoada_scheduler::PortProtocol;
 
-use super::netlink::{self, NetlinkSocket, attribute, nested, number, text};
-use super::tables::InterfaceAddress;
+use crate::netlink::{self, NetlinkSocket, attribute, nested, number, text};
+use crate::tables::InterfaceAddress;
 
 /// The kinds of messages.
 mod kind {
@@ -36,12 +36,12 @@ const IP_HEADER: u32 = 1;
 const TRANSPORT_HEADER: u32 = 2;
 
 /// Opens the socket for nftables and connection tracking.
-pub(super) fn open_netfilter() -> io::Result<NetlinkSocket> {
+pub(crate) fn open_netfilter() -> io::Result<NetlinkSocket> {
     NetlinkSocket::open(rustix::net::netlink::NETFILTER)
 }
 
 /// Returns the number of a protocol in an IP header.
-pub(super) fn protocol_number(protocol: PortProtocol) -> u8 {
+pub(crate) fn protocol_number(protocol: PortProtocol) -> u8 {
     match protocol {
         PortProtocol::Tcp => libc::IPPROTO_TCP as u8,
         PortProtocol::Udp => libc::IPPROTO_UDP as u8,
@@ -60,7 +60,7 @@ enum Comparison {
 /// A rule: its conditions in order, and then one action.
 #[derive(Default)]
 #[must_use]
-pub(super) struct NftRule(Vec<Vec<u8>>);
+pub(crate) struct NftRule(Vec<Vec<u8>>);
 
 impl NftRule {
     fn with(mut self, name: &str, fields: &[Vec<u8>]) -> Self {
@@ -220,7 +220,7 @@ impl NftRule {
 
 /// The packets that a table sees.
 #[derive(Clone, Copy)]
-pub(super) enum TableFamily {
+pub(crate) enum TableFamily {
     /// Those of IPv4 and IPv6.
     Both = 1,
     Ipv4 = 2,
@@ -228,7 +228,7 @@ pub(super) enum TableFamily {
 
 /// The place at which the kernel calls a chain.
 #[derive(Clone, Copy)]
-pub(super) enum ChainHook {
+pub(crate) enum ChainHook {
     /// Before the first packet of a connection leaves. It precedes [`Self::Output`].
     OutputNat,
     Input,
@@ -237,7 +237,7 @@ pub(super) enum ChainHook {
 }
 
 /// Changes of one table, which take effect all at once.
-pub(super) struct NftTransaction {
+pub(crate) struct NftTransaction {
     family: TableFamily,
     table: &'static str,
     messages: Vec<u8>,

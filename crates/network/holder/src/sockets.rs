@@ -6,7 +6,7 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr, SocketAddrV4};
 
-use super::netlink::{self, NetlinkSocket, field};
+use crate::netlink::{self, NetlinkSocket, field};
 
 /// The length of a `struct inet_diag_req_v2`.
 const REQUEST_BYTES: usize = 56;
@@ -18,7 +18,7 @@ const SOCK_DESTROY: u16 = 21;
 const LISTENING_STATES: u32 = 1 << 10;
 
 /// Returns the addresses of all listeners, those of IPv6 first. It fails if the kernel lacks the module `tcp_diag`.
-pub(super) fn listening_addresses() -> io::Result<Vec<SocketAddr>> {
+pub(crate) fn listening_addresses() -> io::Result<Vec<SocketAddr>> {
     let (socket, mut found) = (NetlinkSocket::open(rustix::net::netlink::SOCK_DIAG)?, Vec::new());
     for family in [libc::AF_INET6, libc::AF_INET] {
         let mut request = request(family, LISTENING_STATES);
@@ -31,7 +31,7 @@ pub(super) fn listening_addresses() -> io::Result<Vec<SocketAddr>> {
 }
 
 /// Aborts a connection, so that its program gets an error. It fails if the kernel lacks `CONFIG_INET_DIAG_DESTROY`.
-pub(super) fn abort(local: SocketAddrV4, remote: SocketAddrV4) -> io::Result<()> {
+pub(crate) fn abort(local: SocketAddrV4, remote: SocketAddrV4) -> io::Result<()> {
     let mut request = request(libc::AF_INET, u32::MAX);
     request.extend([local.port(), remote.port()].map(u16::to_be_bytes).concat());
     for address in [local.ip(), remote.ip()] {

@@ -3,7 +3,7 @@ use std::collections::BTreeSet;
 use simple_dns::{Name, Question};
 
 use super::*;
-use crate::network::tables::InterfaceAddress;
+use crate::tables::InterfaceAddress;
 
 /// The variable with the number of damaged queries to try, for a longer run.
 const ROUNDS_VARIABLE: &str = "REVOADA_FUZZ_ROUNDS";

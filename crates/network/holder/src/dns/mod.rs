@@ -9,7 +9,7 @@ use std::net::Ipv4Addr;
 use simple_dns::rdata::{OPT, RData};
 use simple_dns::{CLASS, OPCODE, Packet, PacketFlag, QTYPE, RCODE, ResourceRecord, TYPE};
 
-use super::tables::NetworkSettings;
+use crate::tables::NetworkSettings;
 
 /// The length of a message's header.
 const HEADER_BYTES: usize = 12;
@@ -24,14 +24,14 @@ const TTL_SECONDS: u32 = 5;
 
 /// The way by which a query came.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum DnsTransport {
+pub(crate) enum DnsTransport {
     Udp,
     Tcp,
 }
 
 /// The fate of a query.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum DnsOutcome {
+pub(crate) enum DnsOutcome {
     /// It is no query.
     Ignore,
     Reply(Vec<u8>),
@@ -40,7 +40,7 @@ pub(super) enum DnsOutcome {
 }
 
 /// The names that a holder knows.
-pub(super) struct DnsZone<'a> {
+pub(crate) struct DnsZone<'a> {
     pub names: &'a BTreeMap<String, Vec<Ipv4Addr>>,
     pub settings: &'a NetworkSettings,
 }
@@ -109,18 +109,18 @@ fn is_response(message: &[u8]) -> bool {
 }
 
 /// Returns true if a message from another resolver is the response to a query.
-pub(super) fn responds_to(message: &[u8], query: &[u8]) -> bool {
+pub(crate) fn responds_to(message: &[u8], query: &[u8]) -> bool {
     message.len() >= HEADER_BYTES && is_response(message) && message.get(..2) == query.get(..2)
 }
 
 /// Returns true if a response says that its resolver has failed or refuses, so another may know better.
-pub(super) fn is_failure(response: &[u8]) -> bool {
+pub(crate) fn is_failure(response: &[u8]) -> bool {
     let code = response.get(3).map(|flags| RCODE::from(u16::from(flags & 0x0f)));
     matches!(code, Some(RCODE::ServerFailure | RCODE::Refused))
 }
 
 /// Returns the response to a query that no resolver has answered.
-pub(super) fn failure(message: &[u8]) -> Vec<u8> {
+pub(crate) fn failure(message: &[u8]) -> Vec<u8> {
     let reply = |query| reply_to(&query, RCODE::ServerFailure, &[], DnsTransport::Udp, 0);
     let reply = Packet::parse(message).ok().and_then(reply);
     reply.unwrap_or_else(|| header_only(message, RCODE::ServerFailure))

@@ -8,9 +8,9 @@ use std::net::Ipv4Addr;
 use revoada_switch::DEVICE_NAME;
 use revoada_system::route_table::Ipv4Route;
 
-use super::netlink::NetlinkSocket;
-use super::nftables::{ChainHook, NftRule, NftTransaction, TableFamily};
-use super::tables::{InterfaceAddress, NetworkSettings};
+use crate::netlink::NetlinkSocket;
+use crate::nftables::{ChainHook, NftRule, NftTransaction, TableFamily};
+use crate::tables::{InterfaceAddress, NetworkSettings};
 
 /// The name of the table.
 const TABLE: &str = "revoada-firewall";
@@ -23,7 +23,7 @@ const LOOPBACK: InterfaceAddress = InterfaceAddress {
 const USUAL_INTERFACE: &str = "eth0";
 
 /// The network that the engine has given the holder.
-pub(super) struct EngineNetwork {
+pub(crate) struct EngineNetwork {
     /// Its interfaces: `eth0` on a bridge, `tap0` with slirp4netns, and the name of the machine's own with pasta.
     pub interfaces: Vec<String>,
     /// The address from which the machine's own connections come.

@@ -13,15 +13,14 @@ use parking_lot::{Mutex, RwLock};
 use revoada_switch::TunDevice;
 use revoada_system::route_table;
 
-use super::balancer::{self, ServiceTable};
-use super::dns::{DnsOutcome, DnsZone};
-use super::firewall::EngineNetwork;
-use super::nftables::open_netfilter;
-use super::tables::{InterfaceAddress, NetworkSettings, NetworkTables, TableChange};
-use super::{conntrack, dns_server, interface, sockets};
+use crate::dns::{DnsOutcome, DnsZone};
+use crate::firewall::EngineNetwork;
+use crate::nftables::open_netfilter;
+use crate::tables::{InterfaceAddress, NetworkSettings, NetworkTables, ServiceTable, TableChange};
+use crate::{balancer, conntrack, dns_server, interface, sockets};
 
 /// The network of a holder.
-pub(super) struct NetworkStack {
+pub(crate) struct NetworkStack {
     /// The socket on which the device is lent to the switch.
     device_socket: PathBuf,
     engine: EngineNetwork,

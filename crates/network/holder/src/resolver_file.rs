@@ -4,12 +4,12 @@
 //! holder forwards to those, and the tasks get a file that names the holder. Rejected: `--dns 127.0.0.11`, after which the agent
 //! would have to repeat each engine's choice of resolvers.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 
-use super::dns_server::RESOLVER;
-
+/// The address to which containers send their queries.
+pub(crate) const RESOLVER: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::new(127, 0, 0, 11), 53);
 /// The path of the file in a container.
-pub(super) const RESOLV_CONF: &str = "/etc/resolv.conf";
+pub const RESOLV_CONF: &str = "/etc/resolv.conf";
 /// The most resolvers that are asked, as in the C library.
 const SERVERS_MAX: usize = 3;
 
@@ -22,7 +22,7 @@ fn lines_of<'a>(file: &'a str, keywords: &'a [&str]) -> impl Iterator<Item = Vec
 }
 
 /// Returns the resolvers in a file, without the holder itself.
-pub(super) fn upstream_servers(file: &str) -> Vec<SocketAddr> {
+pub(crate) fn upstream_servers(file: &str) -> Vec<SocketAddr> {
     lines_of(file, &["nameserver"])
         .filter_map(|words| words.first()?.parse::<IpAddr>().ok())
         .filter(|address| address.to_canonical() != *RESOLVER.ip())
@@ -32,7 +32,7 @@ pub(super) fn upstream_servers(file: &str) -> Vec<SocketAddr> {
 }
 
 /// Returns the file of a task, from the holder's file and the search domains that come first.
-pub(super) fn for_task(of_holder: &str, search_domains: &[String]) -> String {
+pub fn for_task(of_holder: &str, search_domains: &[String]) -> String {
     let mut domains: Vec<&str> = search_domains.iter().map(String::as_str).collect();
     for domain in lines_of(of_holder, &["search", "domain"]).last().unwrap_or_default() {
         if domain != "." && !domains.contains(&domain) {

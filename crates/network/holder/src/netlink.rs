@@ -22,7 +22,7 @@ const DUMP: u16 = 0x300;
 const NESTED: u16 = 0x8000;
 
 /// Returns an attribute with its padding.
-pub(super) fn attribute(kind: u16, value: &[u8]) -> Vec<u8> {
+pub(crate) fn attribute(kind: u16, value: &[u8]) -> Vec<u8> {
     let length = u16::try_from(value.len() + 4).unwrap_or(u16::MAX);
     let mut bytes = [&length.to_ne_bytes(), &kind.to_ne_bytes(), value].concat();
     bytes.resize(bytes.len().next_multiple_of(4), 0);
@@ -30,34 +30,34 @@ pub(super) fn attribute(kind: u16, value: &[u8]) -> Vec<u8> {
 }
 
 /// Returns an attribute with a number in network byte order.
-pub(super) fn number(kind: u16, value: u32) -> Vec<u8> {
+pub(crate) fn number(kind: u16, value: u32) -> Vec<u8> {
     attribute(kind, &value.to_be_bytes())
 }
 
 /// Returns an attribute with a string and its terminator.
-pub(super) fn text(kind: u16, value: &str) -> Vec<u8> {
+pub(crate) fn text(kind: u16, value: &str) -> Vec<u8> {
     attribute(kind, &[value.as_bytes(), &[0]].concat())
 }
 
 /// Returns an attribute that consists of other attributes.
-pub(super) fn nested(kind: u16, parts: &[Vec<u8>]) -> Vec<u8> {
+pub(crate) fn nested(kind: u16, parts: &[Vec<u8>]) -> Vec<u8> {
     attribute(kind | NESTED, &parts.concat())
 }
 
 /// Returns a request without a sequence number.
-pub(super) fn message(kind: u16, flags: u16, body: &[u8]) -> Vec<u8> {
+pub(crate) fn message(kind: u16, flags: u16, body: &[u8]) -> Vec<u8> {
     let length = u32::try_from(body.len() + HEADER_BYTES).unwrap_or(0).to_ne_bytes();
     let flags = REQUEST | flags;
     [&length[..], &kind.to_ne_bytes(), &flags.to_ne_bytes(), &[0; 8], body].concat()
 }
 
 /// Returns the bytes at an offset.
-pub(super) fn field<const N: usize>(bytes: &[u8], at: usize) -> Option<[u8; N]> {
+pub(crate) fn field<const N: usize>(bytes: &[u8], at: usize) -> Option<[u8; N]> {
     bytes.get(at..)?.first_chunk().copied()
 }
 
 /// Returns the value of the attribute at a path of nested attributes.
-pub(super) fn find<'a>(mut bytes: &'a [u8], path: &[u16]) -> Option<&'a [u8]> {
+pub(crate) fn find<'a>(mut bytes: &'a [u8], path: &[u16]) -> Option<&'a [u8]> {
     let Some((wanted, below)) = path.split_first() else {
         return Some(bytes);
     };
@@ -72,7 +72,7 @@ pub(super) fn find<'a>(mut bytes: &'a [u8], path: &[u16]) -> Option<&'a [u8]> {
 }
 
 /// A socket in this thread's network namespace.
-pub(super) struct NetlinkSocket(OwnedFd);
+pub(crate) struct NetlinkSocket(OwnedFd);
 
 impl NetlinkSocket {
     pub fn open(protocol: Protocol) -> io::Result<Self> {

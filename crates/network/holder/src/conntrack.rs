@@ -6,7 +6,7 @@
 use std::io;
 use std::net::SocketAddrV4;
 
-use super::netlink::{self, NetlinkSocket, field, find, nested};
+use crate::netlink::{self, NetlinkSocket, field, find, nested};
 
 /// The kind of the request for all entries.
 const GET: u16 = 0x101;
@@ -27,7 +27,7 @@ const ESTABLISHED: u8 = 3;
 
 /// A tracked connection. The ports of ICMP are 0.
 #[derive(Debug)]
-pub(super) struct TrackedFlow {
+pub(crate) struct TrackedFlow {
     /// The number of its protocol.
     pub protocol: u8,
     pub client: SocketAddrV4,
@@ -66,7 +66,7 @@ impl TrackedFlow {
 }
 
 /// Deletes the entries that `is_stale` selects, and returns them. The next packet of each is translated like a first one.
-pub(super) fn forget(socket: &NetlinkSocket, is_stale: &dyn Fn(&TrackedFlow) -> bool) -> io::Result<Vec<TrackedFlow>> {
+pub(crate) fn forget(socket: &NetlinkSocket, is_stale: &dyn Fn(&TrackedFlow) -> bool) -> io::Result<Vec<TrackedFlow>> {
     let (mut flows, mut tuples) = (Vec::new(), Vec::new());
     socket.dump(GET, &HEADER, &mut |body| {
         let attributes = body.get(HEADER.len()..).unwrap_or_default();

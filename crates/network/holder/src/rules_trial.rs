@@ -10,13 +10,13 @@ use std::process::ExitCode;
 use revoada_system::helper;
 use rustix::thread::UnshareFlags;
 
-use super::balancer::{self, ServiceTable};
-use super::firewall::EngineNetwork;
-use super::nftables::open_netfilter;
-use super::tables::{NetworkSettings, ServiceRule, ServiceTarget};
+use crate::balancer;
+use crate::firewall::EngineNetwork;
+use crate::nftables::open_netfilter;
+use crate::tables::{NetworkSettings, ServiceRule, ServiceTable, ServiceTarget};
 
 /// The exit code of a process that may not have a network of its own. The container engine may still create one.
-pub(crate) const NOT_PERMITTED: u8 = 3;
+pub const NOT_PERMITTED: u8 = 3;
 
 /// Runs the trial. No thread may run yet.
 pub(crate) fn main() -> ExitCode {

@@ -16,7 +16,7 @@ struct FlagsRequest {
 const _: () = assert!(size_of::<FlagsRequest>() >= size_of::<libc::ifreq>());
 
 /// Switches an interface of this thread's network off, which deletes its routes.
-pub(super) fn switch_off(interface: &str) -> io::Result<()> {
+pub(crate) fn switch_off(interface: &str) -> io::Result<()> {
     let socket = rustix::net::socket(AddressFamily::INET, SocketType::DGRAM, None)?;
     let mut request = FlagsRequest {
         name: [0; _],

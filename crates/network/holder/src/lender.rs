@@ -22,16 +22,15 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType};
 use rustix::thread::UnshareFlags;
 use serde::{Deserialize, Serialize};
 
-use super::holder::{DEVICE_SOCKET_FILE, send_socket};
-use super::tables::InterfaceAddress;
-use crate::supervisor::protocol::line;
+use crate::protocol::{DEVICE_SOCKET_FILE, line_of, send_socket};
+use crate::tables::InterfaceAddress;
 
 /// The folder of the process, in the agent's folder.
-pub(super) const FOLDER: &str = "gateway";
+pub const FOLDER: &str = "gateway";
 /// The socket there on which it takes orders.
-pub(super) const CONTROL_SOCKET_FILE: &str = "socket";
+pub const CONTROL_SOCKET_FILE: &str = "socket";
 /// The socket there on which it lends to the agent.
-pub(super) const AGENT_SOCKET_FILE: &str = "sockets";
+pub const AGENT_SOCKET_FILE: &str = "sockets";
 /// The longest order.
 const ORDER_BYTES_MAX: u64 = 16 << 10;
 /// The interval at which the process checks that it is still needed.
@@ -41,15 +40,18 @@ const ORDER_TIME_MAX: Duration = Duration::from_secs(3);
 
 /// The first line on a connection to the process, which outlives upgrades of its node.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(super) enum LenderOrder {
+pub enum LenderOrder {
     /// Lends sockets with this address to the agent, and to the ingress. The answer is a `Result<(), String>`, and the
     /// connection then stays open. A process with another address exits. Without a socket, the ingress keeps the one it has.
     Lend {
+        /// The gateway's address.
         device: InterfaceAddress,
+        /// The socket on which the ingress borrows.
         ingress_socket: Option<PathBuf>,
     },
     /// Deletes the socket of the ingress.
     DismissIngress,
+    /// Ends the process.
     Stop,
 }
 
@@ -88,7 +90,7 @@ pub(crate) fn lender_main(folder: &Path) -> io::Result<()> {
         return Ok(());
     };
     if let Err(error) = prepare(folder, device) {
-        return first.write_all(&line(&Err::<(), _>(error.to_string())));
+        return first.write_all(&line_of(&Err::<(), _>(error.to_string()))?);
     }
     let own = OwnSocketFile::at(folder.join(CONTROL_SOCKET_FILE))?;
     let lender = Arc::new(SocketLender {
@@ -144,7 +146,7 @@ impl SocketLender {
     /// Answers an agent that is already counted, and waits for the end of its connection.
     fn attend(&self, mut agent: UnixStream, ingress_socket: Option<PathBuf>) -> io::Result<()> {
         let result = ingress_socket.map_or(Ok(()), |path| self.lend_to_ingress(path));
-        let answered = agent.write_all(&line(&result.map_err(|error| error.to_string())));
+        let answered = line_of(&result.map_err(|error| error.to_string())).and_then(|line| agent.write_all(&line));
         drop(io::copy(&mut agent, &mut io::sink()));
         self.agents.fetch_sub(1, Ordering::SeqCst);
         answered
@@ -161,7 +163,7 @@ impl SocketLender {
 }
 
 /// Listens on a socket for every user who reaches its folder, in the place of an old one.
-pub(super) fn bind_for_all_users(socket: &Path) -> io::Result<UnixListener> {
+pub fn bind_for_all_users(socket: &Path) -> io::Result<UnixListener> {
     drop(fs::remove_file(socket));
     let listener = UnixListener::bind(ShortSocketPath::of(socket)?.path())?;
     fs::set_permissions(socket, Permissions::from_mode(0o666))?;
@@ -201,16 +203,16 @@ fn lend(ingress: UnixStream) -> io::Result<()> {
 }
 
 /// Gives an order that has no answer to the process of the agent with this folder, and waits until it is carried out. It blocks.
-pub(super) fn send(agent_folder: &Path, order: &LenderOrder) -> io::Result<()> {
+pub fn send(agent_folder: &Path, order: &LenderOrder) -> io::Result<()> {
     let path = ShortSocketPath::of(&agent_folder.join(FOLDER).join(CONTROL_SOCKET_FILE))?;
     let mut stream = UnixStream::connect(path.path())?;
     stream.set_read_timeout(Some(ORDER_TIME_MAX))?;
-    stream.write_all(&line(order))?;
+    stream.write_all(&line_of(order)?)?;
     io::copy(&mut stream, &mut io::sink()).map(drop)
 }
 
 /// Ends the process of the agent with this folder, if one runs. It blocks.
-pub(crate) fn stop(agent_folder: &Path) {
+pub fn stop(agent_folder: &Path) {
     drop(send(agent_folder, &LenderOrder::Stop));
     // A process that has missed the order exits when it misses its files.
     drop(fs::remove_dir_all(agent_folder.join(FOLDER)));

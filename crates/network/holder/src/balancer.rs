@@ -9,11 +9,12 @@ use std::net::Ipv4Addr;
 
 use revoada_scheduler::PortProtocol;
 
-use super::conntrack::{self, TrackedFlow};
-use super::dns_server::{RESOLVER, RESOLVER_LISTENER};
-use super::netlink::NetlinkSocket;
-use super::nftables::{ChainHook, NftRule, NftTransaction, TableFamily, protocol_number};
-use super::tables::ServiceRule;
+use crate::conntrack::{self, TrackedFlow};
+use crate::dns_server::RESOLVER_LISTENER;
+use crate::netlink::NetlinkSocket;
+use crate::nftables::{ChainHook, NftRule, NftTransaction, TableFamily, protocol_number};
+use crate::resolver_file::RESOLVER;
+use crate::tables::{ServiceRule, ServiceTable};
 
 /// The name of the table.
 const TABLE: &str = "revoada-services";
@@ -21,14 +22,9 @@ const TABLE: &str = "revoada-services";
 const MAP: &str = "services";
 /// The length from which on a transaction takes no further service. The default size of socket buffers allows 416 KiB.
 const TRANSACTION_BYTES: usize = 32 << 10;
-/// The most targets in all rules of one service. Each takes up to 480 bytes of a transaction.
-pub(super) const SERVICE_TARGETS_MAX: usize = 768;
-
-/// The rules of each service's address.
-pub(super) type ServiceTable = BTreeMap<Ipv4Addr, Vec<ServiceRule>>;
 
 /// Creates the table, with the rules that lead DNS queries to the holder's listener.
-pub(super) fn prepare(socket: &NetlinkSocket) -> io::Result<()> {
+pub(crate) fn prepare(socket: &NetlinkSocket) -> io::Result<()> {
     let mut transaction = NftTransaction::new(TableFamily::Ipv4, TABLE);
     transaction.add_map(MAP);
     transaction.reset_chain("output", Some(ChainHook::OutputNat));
@@ -42,7 +38,7 @@ pub(super) fn prepare(socket: &NetlinkSocket) -> io::Result<()> {
 }
 
 /// Changes services in the kernel and in `table`, each all at once. A service without rules is deleted.
-pub(super) fn apply(
+pub(crate) fn apply(
     socket: &NetlinkSocket,
     table: &mut ServiceTable,
     changes: BTreeMap<Ipv4Addr, Option<Vec<ServiceRule>>>,

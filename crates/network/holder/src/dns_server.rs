@@ -10,13 +10,12 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::Semaphore;
 
-use super::dns::{self, DnsOutcome, DnsTransport};
-use super::resolver_file::{self, RESOLV_CONF};
+use crate::dns::{self, DnsOutcome, DnsTransport};
+use crate::resolver_file::{self, RESOLV_CONF, RESOLVER};
 
-/// The address to which containers send their queries.
-pub(super) const RESOLVER: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::new(127, 0, 0, 11), 53);
-/// The address to which nftables leads them, so that a container can listen on port 53 itself. No protocol has this port.
-pub(super) const RESOLVER_LISTENER: SocketAddrV4 = SocketAddrV4::new(*RESOLVER.ip(), 4);
+/// The address to which nftables leads the queries to [`RESOLVER`], so that a container can listen on port 53 itself. No
+/// protocol has this port.
+pub(crate) const RESOLVER_LISTENER: SocketAddrV4 = SocketAddrV4::new(*RESOLVER.ip(), 4);
 /// The most queries over UDP that wait for other resolvers at a time. Further ones fail at once.
 const FORWARDS_MAX: usize = 256;
 /// The most connections at a time. Further ones are closed.
@@ -31,10 +30,10 @@ const IDLE_TIME: Duration = Duration::from_secs(10);
 const RETRY_TIME: Duration = Duration::from_millis(50);
 
 /// Decides on a query.
-pub(super) type DnsAnswers = Arc<dyn Fn(&[u8], DnsTransport) -> DnsOutcome + Send + Sync>;
+pub(crate) type DnsAnswers = Arc<dyn Fn(&[u8], DnsTransport) -> DnsOutcome + Send + Sync>;
 
 /// Starts the server in this thread's network. It runs until the process exits.
-pub(super) fn start(answers: DnsAnswers) -> io::Result<()> {
+pub(crate) fn start(answers: DnsAnswers) -> io::Result<()> {
     let datagrams = Arc::new(UdpSocket::bind(RESOLVER_LISTENER)?);
     let (listener, shared) = (TcpListener::bind(RESOLVER_LISTENER)?, Arc::clone(&answers));
     std::thread::Builder::new().spawn(move || serve_datagrams(&datagrams, &shared))?;
