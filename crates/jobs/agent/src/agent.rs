@@ -32,12 +32,12 @@ use crate::hooks::{AllocationHook, HookList};
 use crate::mirrors;
 use crate::mirrors::machine::MirrorCapacity;
 use crate::network::{self, NetworkHook};
+use crate::pod_volumes::pod_mounts::PodMounts;
 use crate::settings::{AgentRole, AgentSettings};
 use crate::supervisor::halt;
 use crate::supervisor::protocol::LeaseDeadlines;
 use crate::task::AllocationContext;
 use crate::usage::{self, NodeUsage};
-use crate::volumes::pod_mounts::PodMounts;
 use crate::volumes::{NodeVolumes, VolumeHook};
 use crate::{cleanup, driver_detection, fingerprint, folders, machine_checks, network_view, signals, standby};
 

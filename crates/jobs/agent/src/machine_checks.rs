@@ -6,7 +6,6 @@
 
 mod trials;
 
-use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt as _;
 use std::time::Duration;
 
@@ -14,7 +13,6 @@ use revoada_net::backoff::Backoff;
 use revoada_scheduler::{MachineCheck, MachineCheckFile, MachineCheckState, NodeFingerprint};
 use revoada_system::durable_file::{self, FileReaders};
 use revoada_system::task;
-use tokio::sync::watch;
 
 use self::trials::{MachineTrial, TRIALS};
 use crate::allocation::AgentShared;
@@ -23,18 +21,6 @@ use crate::settings::{AgentRole, AgentSettings};
 
 /// The first and the longest pause before a failed trial is repeated.
 const RETRY: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(300));
-
-/// The names of the checks whose next result a command waits for.
-#[derive(Default)]
-pub(crate) struct AwaitedChecks(watch::Sender<BTreeSet<String>>);
-
-impl AwaitedChecks {
-    /// Waits until a check has to run again: after `pause`, or at once for a command.
-    pub async fn pause(&self, name: &str, pause: Duration) {
-        let mut awaited = self.0.subscribe();
-        drop(tokio::time::timeout(pause, awaited.wait_for(|awaited| awaited.contains(name))).await);
-    }
-}
 
 fn running(name: &str) -> MachineCheck {
     MachineCheck::new(name, MachineCheckState::Running, "it has no result yet")

@@ -14,7 +14,7 @@ use revoada_system::task;
 use tokio::time::Instant;
 
 use crate::agent::NodeAgent;
-use crate::volumes::pod_mounts::{PodMount, PodVolumeUse, open_if_empty, without_links};
+use crate::pod_volumes::pod_mounts::{PodMount, PodVolumeUse, open_if_empty, without_links};
 
 /// The interval at which a call that waits looks at its volume again.
 const WAIT_INTERVAL: Duration = Duration::from_millis(100);

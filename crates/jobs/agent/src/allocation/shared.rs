@@ -9,6 +9,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::AllocationRunner;
+use crate::awaited_checks::AwaitedChecks;
 use crate::checks::PauseGate;
 use crate::containers::ContainerDrivers;
 use crate::driver::TaskDriver;
@@ -29,7 +30,7 @@ pub(crate) struct AgentShared {
     /// The description of its machine.
     pub fingerprint: watch::Sender<NodeFingerprint>,
     /// The checks of its machine that a command waits for.
-    pub awaited_checks: crate::machine_checks::AwaitedChecks,
+    pub awaited_checks: AwaitedChecks,
     /// The states of its allocations.
     pub states: watch::Sender<BTreeMap<WorkId, Arc<AllocationState>>>,
     /// Its drivers for containers.

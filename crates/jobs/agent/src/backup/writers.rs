@@ -10,7 +10,7 @@ use super::messages::OrderedVolume;
 use super::store::VolumeStore;
 use crate::containers::identity::container_name;
 use crate::driver::RunningTask;
-use crate::volumes::pod_mounts::PodMount;
+use crate::pod_volumes::pod_mounts::PodMount;
 
 /// A running container of an allocation, or a Pod of Kubernetes, that has a volume mounted.
 pub(super) struct VolumeWriter {

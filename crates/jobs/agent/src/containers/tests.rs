@@ -100,7 +100,7 @@ impl TestMachine {
         let env = env.unwrap_or_else(|| own.map(|(name, value)| (name.to_owned(), value.to_owned())).into());
         let (assignment, receiver) = watch::channel(Arc::default());
         let drivers = ContainerDrivers::with_environment(Arc::new(settings), env);
-        let pods = crate::volumes::pod_mounts::PodMounts::open(&drivers.settings.folder).unwrap();
+        let pods = crate::pod_volumes::pod_mounts::PodMounts::open(&drivers.settings.folder).unwrap();
         let volumes = NodeVolumes::new(&drivers.settings, &drivers, pods, receiver);
         let mut view = NetworkView::default();
         view.apply(NetworkChange {

@@ -31,9 +31,9 @@ use tokio::sync::watch;
 use self::copy::CopyKeeper;
 use crate::containers::{ContainerDrivers, recoverable};
 use crate::driver::{MirroredPlace, TaskProgress, TaskSetupError};
+use crate::pod_volumes::pod_mounts::PodMounts;
 use crate::settings::AgentSettings;
 use crate::task::TaskContext;
-use crate::volumes::pod_mounts::PodMounts;
 
 /// The time after which a task that waits for a volume says why. Most waits are shorter.
 const SILENT_WAIT: Duration = Duration::from_secs(1);

@@ -13,8 +13,8 @@ use revoada_system::task;
 
 use super::copy::{CopyKeeper, ObservedEngine, RETRY};
 use super::{fill, folders};
+use crate::pod_volumes::plain_folders;
 use crate::settings::AgentRole;
-use crate::volumes::plain_folders;
 
 /// The longest wait for containers to let go of a volume before it is unmounted, or counts as unmountable.
 const RELEASE_TIME_MAX: Duration = Duration::from_secs(10);

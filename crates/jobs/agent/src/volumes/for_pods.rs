@@ -9,8 +9,8 @@ use revoada_scheduler::{FOLDER_ENGINE, NamespacedName, NodeAssignment, VolumeRec
 use revoada_system::task;
 use tokio::time::Instant;
 
-use super::plain_folders;
 use super::store::NodeVolumes;
+use crate::pod_volumes::plain_folders;
 
 /// The interval at which the folders are listed, which others may delete or put back.
 const LISTING_INTERVAL: Duration = Duration::from_secs(5);

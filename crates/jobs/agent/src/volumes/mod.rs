@@ -9,8 +9,6 @@
 
 mod existing;
 mod for_pods;
-pub(crate) mod plain_folders;
-pub(crate) mod pod_mounts;
 mod sizes;
 mod store;
 

@@ -14,14 +14,14 @@ use revoada_scheduler::{
 use revoada_system::task;
 use tokio::sync::watch;
 
-use super::plain_folders;
-use super::pod_mounts::PodMounts;
 use super::sizes::VolumeMeter;
 use super::{adoption_mark, is_in, record_use};
 use crate::containers::engine::{CHANGE_TIME, EngineCallError, EngineClient};
 use crate::containers::{ContainerDrivers, recoverable};
 use crate::driver::TaskSetupError;
 use crate::mirrors::NodeMirrors;
+use crate::pod_volumes::plain_folders;
+use crate::pod_volumes::pod_mounts::PodMounts;
 use crate::settings::{AgentRole, AgentSettings};
 
 /// The interval at which the engine is asked for its volumes, which others may delete.
