@@ -155,8 +155,7 @@ impl GroupNetwork for SharedNetwork {
     async fn join(&self, task: &TaskContext) -> Result<Vec<NetworkFile>, TaskSetupError> {
         let (engine, of) = (&self.containers.engine().await?, &task.of);
         let extra = arguments::extra_hosts(ContainerOptions(&task.spec.config)).map_err(invalid)?;
-        // The view arrives before the allocation, unless the node's copy of it is lost.
-        drop(self.view.clone().wait_for(|view| view.range().is_some()).await);
+        self.until_view().await;
         let mut follower = self.follower.lock().await;
         Box::pin(self.adopt(of, &mut follower)).await?;
         let description = match HolderRequest::Describe.send(&self.socket).await {
@@ -210,6 +209,11 @@ impl GroupNetwork for SharedNetwork {
 }
 
 impl SharedNetwork {
+    /// Waits for the node's view. That arrives before the allocation, unless the node's copy of it is lost.
+    async fn until_view(&self) {
+        drop(self.view.clone().wait_for(|view| view.range().is_some()).await);
+    }
+
     /// Starts the holder, and returns its description of the network.
     async fn start_holder(&self, engine: &Arc<EngineClient>, task: &TaskContext) -> Result<String, TaskSetupError> {
         let failed = "start the group's network";
@@ -283,6 +287,8 @@ impl SharedNetwork {
             return Ok(());
         }
         if lacks_name_server(&self.socket, of).await.map_err(silent)? {
+            // No new holder could start before, and a program on trial must leave the old one to its predecessor.
+            self.until_view().await;
             tracing::info!(allocation = %of.allocation.id, "restarting containers whose network has no name server");
             let engine = self.containers.engine().await?;
             self.remove_members(&engine, of).await?;
