@@ -1,11 +1,9 @@
 //! The URLs that users and other servers send a node to, and the addresses at which it must not follow them.
-//!
-//! A location only becomes an absolute URL here; each caller parses that by its own rules for logins and schemes. Rejected: one
-//! type for all URLs. An artifact's has a password and tolerates spaces, and a registry's must keep the spelling that it signs.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
+use hyper::Uri;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
 /// The characters that people type in a URL, and that a request cannot carry.
@@ -21,22 +19,125 @@ pub fn escape_typed(url: &str) -> String {
     utf8_percent_encode(url, UNSENDABLE).to_string()
 }
 
-/// Returns the URL that `location` names in the answer to a request (RFC 3986, section 5.2; dot segments stay). `target` is the
-/// path and the query of the request.
-pub fn absolute_url(has_tls: bool, authority: &str, target: &str, location: &str) -> String {
-    let scheme = if has_tls { "https" } else { "http" };
-    let path = target.split('?').next().unwrap_or_default();
-    let folder = path.rsplit_once('/').map_or("", |(folder, _)| folder);
-    let has_scheme = location
-        .split(['/', '?'])
-        .next()
-        .is_some_and(|first| first.ends_with(':'));
-    match location {
-        _ if has_scheme => location.to_owned(),
-        _ if location.starts_with("//") => format!("{scheme}:{location}"),
-        _ if location.starts_with('/') => format!("{scheme}://{authority}{location}"),
-        _ if location.starts_with('?') => format!("{scheme}://{authority}{path}{location}"),
-        _ => format!("{scheme}://{authority}{folder}/{location}"),
+/// A URL of HTTP or HTTPS, without a login.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct WebUrl {
+    /// The scheme is `https`.
+    pub has_tls: bool,
+    /// The host with an optional port, as the URL has them: a signature may cover the header `Host`.
+    pub authority: String,
+    /// The path and the query.
+    pub target: String,
+}
+
+/// A text is no URL of HTTP or HTTPS. The error does not quote it, since it may have a password or a signature.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("the URL is not valid")]
+pub struct InvalidUrl;
+
+/// A server points to a URL that is not followed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum LocationError {
+    /// It is no URL of HTTP or HTTPS.
+    #[error("{server} points to a URL that is not valid")]
+    Invalid {
+        /// The server that has sent it.
+        server: String,
+    },
+    /// It leads from HTTPS to HTTP.
+    #[error("{server} has TLS, but points to {target} without it")]
+    LeavesTls {
+        /// The server that has sent it.
+        server: String,
+        /// The server that it names.
+        target: String,
+    },
+}
+
+impl WebUrl {
+    /// Parses a URL as people type it, and drops its login.
+    pub fn parse(text: &str) -> Result<Self, InvalidUrl> {
+        let uri: Uri = escape_typed(text).parse().map_err(|_| InvalidUrl)?;
+        Self::of(&uri)
+    }
+
+    /// Converts an absolute URI, and drops its login.
+    pub fn of(uri: &Uri) -> Result<Self, InvalidUrl> {
+        let has_tls = match uri.scheme_str() {
+            Some("https") => true,
+            Some("http") => false,
+            _ => return Err(InvalidUrl),
+        };
+        let authority = uri.authority().ok_or(InvalidUrl)?;
+        let server = authority.as_str().rsplit('@').next().unwrap_or_default();
+        if authority.host().is_empty() || server != authority.host() && authority.port_u16().is_none() {
+            return Err(InvalidUrl);
+        }
+        let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
+        Ok(Self {
+            has_tls,
+            authority: server.to_owned(),
+            target: format!("{}{query}", uri.path()),
+        })
+    }
+
+    /// Returns the URL that `location` names in the answer to this one (RFC 3986, section 5.2; dot segments stay).
+    pub fn join(&self, location: &str) -> Result<Self, LocationError> {
+        let (origin, path) = (self.origin(), self.path());
+        let folder = path.rsplit_once('/').map_or("", |(folder, _)| folder);
+        let has_scheme = location
+            .split(['/', '?'])
+            .next()
+            .is_some_and(|first| first.ends_with(':'));
+        let absolute = match location {
+            _ if has_scheme => location.to_owned(),
+            _ if location.starts_with("//") => format!("{}:{location}", self.scheme()),
+            _ if location.starts_with('/') => format!("{origin}{location}"),
+            _ if location.starts_with('?') => format!("{origin}{path}{location}"),
+            _ => format!("{origin}{folder}/{location}"),
+        };
+        Self::parse(&absolute).map_err(|InvalidUrl| LocationError::Invalid {
+            server: self.authority.clone(),
+        })
+    }
+
+    /// As [`Self::join`], but it never leads from HTTPS to HTTP.
+    pub fn join_keeping_tls(&self, location: &str) -> Result<Self, LocationError> {
+        match self.join(location)? {
+            next if self.has_tls && !next.has_tls => Err(LocationError::LeavesTls {
+                server: self.authority.clone(),
+                target: next.authority,
+            }),
+            next => Ok(next),
+        }
+    }
+
+    /// Returns `SCHEME://AUTHORITY`.
+    pub fn origin(&self) -> String {
+        format!("{}://{}", self.scheme(), self.authority)
+    }
+
+    /// Returns true if both have the same scheme, host and port.
+    pub fn has_origin_of(&self, other: &Self) -> bool {
+        let ((host, port), (other_host, other_port)) = (self.host_and_port(), other.host_and_port());
+        self.has_tls == other.has_tls && port == other_port && host.eq_ignore_ascii_case(other_host)
+    }
+
+    /// Returns the host, without the brackets of an IPv6 address, and the port.
+    pub fn host_and_port(&self) -> (&str, u16) {
+        let stated = self.authority.rsplit_once(':');
+        let stated = stated.and_then(|(host, port)| Some((host, port.parse().ok()?)));
+        let (host, port) = stated.unwrap_or((self.authority.as_str(), if self.has_tls { 443 } else { 80 }));
+        (host.trim_matches(['[', ']']), port)
+    }
+
+    /// Returns the target without its query.
+    pub fn path(&self) -> &str {
+        self.target.split('?').next().unwrap_or_default()
+    }
+
+    const fn scheme(&self) -> &'static str {
+        if self.has_tls { "https" } else { "http" }
     }
 }
 
@@ -65,7 +166,7 @@ pub async fn resolve(host: &str, port: u16, allows_loopback: bool) -> Result<Vec
     found.map(|address| check_address(address, allows_loopback)).collect()
 }
 
-fn check_address(address: SocketAddr, allows_loopback: bool) -> Result<SocketAddr, OutboundHostError> {
+pub(crate) fn check_address(address: SocketAddr, allows_loopback: bool) -> Result<SocketAddr, OutboundHostError> {
     match address.ip() {
         ip if may_serve_metadata(ip) => Err(OutboundHostError::Metadata(ip)),
         ip if leads_to_loopback(ip) && !allows_loopback => Err(OutboundHostError::Loopback(ip)),
@@ -84,7 +185,7 @@ fn may_serve_metadata(address: IpAddr) -> bool {
 }
 
 /// Returns true if a connection to an address arrives at this machine's loopback.
-pub fn leads_to_loopback(address: IpAddr) -> bool {
+pub(crate) fn leads_to_loopback(address: IpAddr) -> bool {
     let address = address.to_canonical();
     address.is_loopback() || address.is_unspecified()
 }
@@ -93,17 +194,40 @@ pub fn leads_to_loopback(address: IpAddr) -> bool {
 mod tests {
     use super::*;
 
+    fn start() -> WebUrl {
+        WebUrl::parse("https://hub.test/a/x?y=/").unwrap()
+    }
+
     #[test]
     fn a_location_is_relative_to_its_request() {
-        for (location, expected) in [
-            ("http://cdn.test/b", "http://cdn.test/b"),
-            ("//cdn.test/b", "https://cdn.test/b"),
-            ("/b?c=d:", "https://hub.test:444/b?c=d:"),
-            ("?z", "https://hub.test:444/a/x?z"),
-            ("z", "https://hub.test:444/a/z"),
+        for (location, expected, is_same) in [
+            ("/b?c=%2F:", "https://hub.test /b?c=%2F:", true),
+            ("z", "https://hub.test /a/z", true),
+            ("?z", "https://hub.test /a/x?z", true),
+            ("/a b", "https://hub.test /a%20b", true),
+            ("https://HUB.test:443", "https://HUB.test:443 /", true),
+            ("https://hub.test:444/b", "https://hub.test:444 /b", false),
+            ("http://hub.test:443/b", "http://hub.test:443 /b", false),
+            ("//cdn.test/b", "https://cdn.test /b", false),
+            ("https://hub.test@cdn.test/b", "https://cdn.test /b", false),
+            ("https://[2001:db8::1]/b", "https://[2001:db8::1] /b", false),
         ] {
-            assert_eq!(absolute_url(true, "hub.test:444", "/a/x?y=/", location), expected);
+            let url = start().join(location).unwrap();
+            assert_eq!(format!("{} {}", url.origin(), url.target), expected);
+            assert_eq!(url.has_origin_of(&start()), is_same, "{location}");
         }
+        let address = start().join("https://[2001:db8::1]/b").unwrap();
+        assert_eq!(address.host_and_port(), ("2001:db8::1", 443));
+    }
+
+    #[test]
+    fn a_location_that_is_invalid_or_leaves_tls_is_refused() {
+        for location in ["ftp://hub.test/b", "https:///b", "https://hub.test:99999/b"] {
+            let refusal = start().join(location).unwrap_err().to_string();
+            assert_eq!(refusal, "hub.test points to a URL that is not valid", "{location}");
+        }
+        let refusal = start().join_keeping_tls("http://cdn.test/b").unwrap_err().to_string();
+        assert_eq!(refusal, "hub.test has TLS, but points to cdn.test without it");
     }
 
     #[test]

@@ -48,7 +48,7 @@ pub struct ComponentLaunch {
     /// The file for its output.
     pub log: PathBuf,
     /// Environment variables of a component that outlives the node, besides `HOME` and `PATH`.
-    pub environment: &'static [(&'static str, &'static str)],
+    pub environment: Vec<(&'static str, String)>,
     /// Its readiness endpoint.
     pub probe: ComponentProbe,
     /// The command that shows its log to an operator.
@@ -247,6 +247,8 @@ impl ComponentSupervisor {
             return Ok(running);
         }
         let (found, fingerprint) = self.find().await?;
+        let environment = self.launch.environment.iter();
+        let environment: Vec<_> = environment.map(|(name, value)| (*name, value.as_str())).collect();
         let wanted = detached::DetachedCommand {
             name: self.launch.name,
             file: &found.file,
@@ -255,7 +257,7 @@ impl ComponentSupervisor {
             version: &found.version,
             folder: &self.launch.folder,
             log: &self.launch.log,
-            environment: self.launch.environment,
+            environment: &environment,
         };
         let started = wanted.start();
         let started = started.map_err(|error| format!("{} cannot be started: {error}", found.file.display()))?;
@@ -597,7 +599,7 @@ mod tests {
             reads: Vec::new(),
             folder: folder.to_owned(),
             log: folder.join("program.log"),
-            environment: &[],
+            environment: Vec::new(),
             probe: ComponentProbe::Http(crate::ReadinessProbe {
                 address,
                 path: "/readyz",

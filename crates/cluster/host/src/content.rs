@@ -95,6 +95,7 @@ impl NodeContent {
             content: service.clone(),
             access: node.access.clone(),
             audit: node.audit.clone(),
+            proxies: node.proxies.clone(),
         });
         Ok(Some(Self {
             keyspace: node.keyspace.clone(),

@@ -24,6 +24,7 @@ use revoada_jobs::{
 };
 use revoada_mesh::addresses::OwnAddress;
 use revoada_mesh::consensus::Consensus;
+use revoada_net::proxy_settings::ProxySettings;
 use revoada_node::SubsystemContext;
 use revoada_node::subsystem::{LeaderRefusal, Subsystem, SubsystemStop};
 use revoada_rpc::NodeRpc;
@@ -66,6 +67,7 @@ pub(crate) struct AgentPlace<'a> {
     /// The address under which other nodes reach it.
     pub address: Arc<OwnAddress>,
     pub rpc: NodeRpc,
+    pub proxies: ProxySettings,
     pub roster: Arc<dyn WorkRoster>,
     pub upstreams: MirroredRegistries,
     pub hooks: Vec<Arc<dyn AllocationHook>>,
@@ -99,6 +101,7 @@ impl NodeJobs {
             role,
             address: node.member.address().clone(),
             rpc: node.rpc.clone(),
+            proxies: node.proxies.clone(),
             roster: host.roster.clone(),
             hooks: std::mem::take(&mut host.hooks),
             switch: host.switch.clone(),
@@ -321,6 +324,7 @@ fn agent_settings(place: &AgentPlace<'_>, node: NodeId, folder: &Path) -> io::Re
         role: place.role,
         engine: jobs.engine,
         registry,
+        proxies: place.proxies.clone(),
         watchdog: config.watchdog.clone(),
         mirror_key: place.mirror_key.clone(),
         peers: Arc::new(|_| Box::pin(async { Err(io::ErrorKind::NotConnected.into()) })),

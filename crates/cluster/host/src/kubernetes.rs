@@ -115,6 +115,7 @@ pub(crate) fn start(
             serve_webhook: listen::serve_webhook,
             access: node.access.clone(),
             audit: node.audit.clone(),
+            proxies: node.proxies.clone(),
             volumes: host.volumes.clone(),
             release: host.release.clone().filter(|_| is_managed),
         };

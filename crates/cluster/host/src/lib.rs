@@ -44,6 +44,7 @@ mod pod_volumes;
 mod process_metrics;
 #[cfg(feature = "content")]
 pub mod program_upgrade;
+mod proxies;
 mod roster;
 mod rpc;
 mod served;

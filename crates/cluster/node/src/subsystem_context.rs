@@ -6,6 +6,7 @@ use std::sync::Arc;
 use revoada_core::cluster_file::ClusterFile;
 use revoada_mesh::keyspace::{EntropySource, RaftKeyspace, WallClock};
 use revoada_mesh::membership::GossipView;
+use revoada_net::proxy_settings::ProxySettings;
 use revoada_rpc::NodeRpc;
 use revoada_store::ClusterAdmin;
 use revoada_store::access::AccessControl;
@@ -28,6 +29,8 @@ pub struct SubsystemContext<'a> {
     pub keyspace: Arc<RaftKeyspace>,
     /// Calls to and from other nodes.
     pub rpc: NodeRpc,
+    /// The proxies for servers outside the cluster.
+    pub proxies: ProxySettings,
     /// The status of the cluster, and changes of roles.
     pub admin: Arc<dyn ClusterAdmin>,
     /// The users and their permissions.

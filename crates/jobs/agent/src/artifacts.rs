@@ -16,6 +16,9 @@ use std::io::{self, Seek as _};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
 
+use revoada_core::error::ErrorChain;
+use revoada_net::tls::ServerTrust;
+use revoada_net::web_client::{WebClient, WebError};
 use revoada_scheduler::{StringMap, TaskArtifact};
 use tokio::task::spawn_blocking;
 use tokio_util::sync::CancellationToken;
@@ -26,6 +29,7 @@ use self::unpack::ArtifactWriter;
 use crate::clock::since_epoch;
 use crate::confined::{ConfinedFolder, ConfinedSubfolder};
 use crate::driver::TaskSetupError;
+use crate::outbound;
 use crate::task::TaskContext;
 
 /// The reason why an artifact is not in its place.
@@ -57,6 +61,16 @@ impl From<io::Error> for ArtifactError {
         Self {
             reason: error.to_string(),
             is_recoverable: error.kind() != io::ErrorKind::PermissionDenied,
+        }
+    }
+}
+
+impl From<WebError> for ArtifactError {
+    fn from(error: WebError) -> Self {
+        match error {
+            WebError::Forbidden { host, source } => outbound::host_failure(&host, source).into(),
+            WebError::Url(_) | WebError::Location(_) => Self::refused(error.to_string()),
+            _ => Self::failed(ErrorChain(&error).to_string()),
         }
     }
 }
@@ -195,14 +209,16 @@ async fn fetch(task: &TaskContext, artifact: &TaskArtifact) -> Result<(), Artifa
     };
     let _abandon = destination.abandoned.clone().drop_guard();
     let staging = StagingFolder::create(task).await?;
+    let client = WebClient::new(task.of.settings.proxies.clone(), ServerTrust::System);
     let install: Box<dyn FnOnce() -> Result<(), ArtifactError> + Send> = if source.is_git {
-        git::check_out(&source, &headers, artifact.may_use_loopback(), &staging.0).await?;
+        git::check_out(&client, &source, &headers, artifact.may_use_loopback(), &staging.0).await?;
         let root = staging.0.clone();
         Box::new(move || destination.writer(&source.folder, DOWNLOAD_BYTES_MAX)?.tree(&root))
     } else {
         let checksum = source.option("checksum").map(ArtifactChecksum::parse).transpose()?;
         let path = staging.0.join("download");
         http::fetch(
+            &client,
             &source.address,
             &headers,
             artifact.may_use_loopback(),

@@ -110,6 +110,7 @@ fn settings(folder: &std::path::Path) -> AgentSettings {
         engine: None,
         registry: None,
         watchdog: None,
+        proxies: Default::default(),
         mirror_key: None,
         peers: Arc::new(|_| Box::pin(std::future::pending())),
         switch: None,

@@ -48,10 +48,10 @@ pub trait AllocationHook: Send + Sync {
 
 /// An allocation, as hooks see it.
 pub struct HookedAllocation<'a> {
-    context: &'a Arc<AllocationContext>,
+    pub(crate) context: &'a Arc<AllocationContext>,
     progress: TaskProgress<'a>,
     /// The results of the hooks so far, for the drivers.
-    resources: Mutex<AllocationResources>,
+    pub(crate) resources: Mutex<AllocationResources>,
 }
 
 impl<'a> HookedAllocation<'a> {

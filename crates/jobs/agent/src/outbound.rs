@@ -1,7 +1,6 @@
-//! Connections that the node opens to addresses from a job file, for artifacts and checks.
+//! Connections that the node opens to addresses from a job file, for checks.
 
 use std::io;
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -24,23 +23,23 @@ pub(crate) const HEADERS_MAX: usize = 100;
 /// The longest time for a connection to a host.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// Returns the addresses of a host. An address that [`outbound_url::resolve`] refuses gives [`io::ErrorKind::PermissionDenied`].
-pub(crate) async fn resolve(host: &str, port: u16, allows_loopback: bool) -> io::Result<Vec<SocketAddr>> {
+/// Words the failure of a host for a job's owner. An address that is refused gives [`io::ErrorKind::PermissionDenied`].
+pub(crate) fn host_failure(host: &str, error: OutboundHostError) -> io::Error {
     let denied = |reason| io::Error::new(io::ErrorKind::PermissionDenied, reason);
-    let found = outbound_url::resolve(host, port, allows_loopback).await;
-    found.map_err(|error| match error {
+    match error {
         OutboundHostError::Lookup(error) => error,
         OutboundHostError::Loopback(_) => denied(format!(
             "{host} resolves to the node's loopback address; name 127.0.0.1 in the source, which needs the host access \
              permission"
         )),
         OutboundHostError::Metadata(_) => denied(format!("{error}, which jobs may not use")),
-    })
+    }
 }
 
 /// Connects to the first address of a host that answers.
 pub(crate) async fn connect(host: &str, port: u16, allows_loopback: bool) -> io::Result<TcpStream> {
-    let addresses = resolve(host, port, allows_loopback).await?;
+    let addresses = outbound_url::resolve(host, port, allows_loopback).await;
+    let addresses = addresses.map_err(|error| host_failure(host, error))?;
     match tokio::time::timeout(CONNECT_TIME_MAX, dial::connect(addresses)).await {
         Ok(connected) => connected.map_err(|error| io::Error::other(format!("dial tcp {error}"))),
         Err(late) => Err(io::Error::other(format!(
@@ -58,19 +57,7 @@ pub(crate) struct OutboundResponse {
     pub connection: DropGuard,
 }
 
-/// Sends a request on a connection of its own, with TLS if there is a `trust`.
-pub(crate) async fn send(
-    host: &str,
-    port: u16,
-    allows_loopback: bool,
-    trust: Option<ServerTrust>,
-    request: Request<Body>,
-) -> io::Result<OutboundResponse> {
-    let socket = connect(host, port, allows_loopback).await?;
-    send_over(Box::new(socket), host, trust, request).await
-}
-
-/// As [`send`], on a connection to `host` that exists.
+/// Sends a request on a connection to `host`, with TLS if there is a `trust`.
 pub(crate) async fn send_over(
     socket: Box<dyn ByteStream>,
     host: &str,
@@ -148,7 +135,10 @@ mod tests {
                 }
             }
         });
-        let get = |trust| send("127.0.0.1", port, true, Some(trust), Request::new(Body::empty()));
+        let get = async |trust: ServerTrust| {
+            let socket = connect("127.0.0.1", port, true).await.unwrap();
+            send_over(Box::new(socket), "127.0.0.1", Some(trust), Request::new(Body::empty())).await
+        };
         assert!(get(ServerTrust::System).await.is_err());
         let answer = get(ServerTrust::Anyone).await.unwrap();
         assert_eq!(answer.response.collect().await.unwrap().to_bytes().len(), 1_000_000);

@@ -86,6 +86,8 @@ pub struct AgentSettings {
     pub registry: Option<LoopbackRegistry>,
     /// The device that resets the machine if exclusive work cannot be killed.
     pub watchdog: Option<PathBuf>,
+    /// The proxies for artifacts.
+    pub proxies: revoada_net::proxy_settings::ProxySettings,
     /// The key with which it serves copies of mirrored volumes; none if it serves none.
     pub mirror_key: Option<Arc<MirrorKey>>,
     /// The way to other allocations.

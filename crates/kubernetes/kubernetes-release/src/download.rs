@@ -7,32 +7,33 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use http_body_util::BodyExt as _;
-use hyper::body::{Body as _, Incoming};
-use hyper::header::{CONTENT_RANGE, HOST, LOCATION, RANGE, USER_AGENT};
-use hyper::{Request, Response, StatusCode, Uri};
+use hyper::StatusCode;
+use hyper::body::Body as _;
+use hyper::header::{CONTENT_RANGE, HeaderValue, RANGE};
 use revoada_net::http_body::read_within;
-use revoada_net::http_client::{self, HttpCause, SentBody};
-use revoada_net::outbound_url::{self, absolute_url, leads_to_loopback};
-use revoada_net::tls::{ClientTls, ServerTrust, TlsError, TlsRules};
-use revoada_net::{dial, handshake};
+use revoada_net::http_client::HttpCause;
+use revoada_net::outbound_url::WebUrl;
+use revoada_net::tls::TlsError;
+use revoada_net::web_client::{RedirectRules, WebAnswer, WebClient, WebError, WebRequest};
 use revoada_system::durable_file::{self, DurableFile, FileReaders};
-use rustls::pki_types::ServerName;
 use tokio::time::timeout;
-use tokio_rustls::TlsConnector;
 
 use crate::architecture::ReleaseArchitecture;
 use crate::checksums::{CHECKSUM_BYTES_MAX, FileDigests, published_digest};
 use crate::contents::FILE_BYTES_MAX;
-use crate::site::{DownloadSites, secure_url};
+use crate::site::DownloadSites;
 use crate::upstream::{PartVersions, ReleasePart};
 
 /// The longest time without a byte from a server.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
-const REDIRECTS_MAX: usize = 10;
+/// A checksum that came over plain HTTP would prove nothing.
+const REDIRECTS: RedirectRules = RedirectRules {
+    most: 10,
+    may_leave_tls: false,
+};
 /// The most connections for one file. Each continues where the last one broke off.
 const ATTEMPTS_MAX: usize = 4;
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
-const HTTPS_PORT: u16 = 443;
 
 /// The state of the download of one file.
 #[derive(Debug, Clone, Copy)]
@@ -112,7 +113,7 @@ impl DownloadError {
             Self::Authorities(_) => "install the package ca-certificates, or set SSL_CERT_FILE",
             Self::Status { status, .. } if status.as_u16() == 404 => "check that the site has this version",
             Self::Unreachable { .. } | Self::Status { .. } => {
-                "check the network; --kubernetes-site and --github-site select mirrors, and --from works offline"
+                "check the network and HTTPS_PROXY; --kubernetes-site and --github-site select mirrors, and --from works offline"
             }
             Self::BrokeOff { .. } => "run the command again",
             Self::NoChecksum { .. } | Self::WrongChecksum { .. } => {
@@ -134,19 +135,13 @@ impl DownloadError {
 /// Downloads from a pair of sites.
 pub struct ReleaseDownloader {
     sites: DownloadSites,
-    tls: TlsConnector,
+    client: WebClient,
 }
 
 impl ReleaseDownloader {
-    /// Reads the CAs that the sites' certificates must have.
-    pub fn open(sites: DownloadSites, trust: ServerTrust) -> Result<Self, DownloadError> {
-        let tls = ClientTls {
-            shown: None,
-            trust,
-            rules: TlsRules::default(),
-        };
-        let tls = tls.config(&[b"http/1.1"]).map_err(DownloadError::Authorities)?.into();
-        Ok(Self { sites, tls })
+    /// Makes it. It sends nothing.
+    pub const fn new(sites: DownloadSites, client: WebClient) -> Self {
+        Self { sites, client }
     }
 
     /// Downloads these parts and their checksum files into a folder. A file that is there with the right checksum stays.
@@ -192,7 +187,7 @@ impl ReleaseDownloader {
         };
         let url = format!("{base}/{checksum_name}");
         let bytes = with_retries(async || {
-            let body = self.get(&url, 0).await?.into_body();
+            let body = self.get(&url, 0).await?.body;
             let read = read_within(body, CHECKSUM_BYTES_MAX, SILENCE_MAX).await;
             read.map_err(|error| unreachable(&url, error.into()))
         })
@@ -243,7 +238,7 @@ impl ReleaseDownloader {
         let mut output = partial.file();
         let mut received_bytes = output.stream_position().map_err(unwritten(path))?;
         let response = self.get(&file.url, received_bytes).await?;
-        let range = response.headers().get(CONTENT_RANGE);
+        let range = response.headers.get(CONTENT_RANGE);
         if !range.is_some_and(|range| {
             range
                 .as_bytes()
@@ -255,7 +250,7 @@ impl ReleaseDownloader {
                 .map_err(unwritten(path))?;
             received_bytes = 0;
         }
-        let mut body = response.into_body();
+        let mut body = response.body;
         let size_bytes = body.size_hint().exact().map(|rest| rest.saturating_add(received_bytes));
         loop {
             progress(DownloadProgress {
@@ -286,50 +281,25 @@ impl ReleaseDownloader {
     }
 
     /// Requests a file from this byte on, and follows redirects.
-    async fn get(&self, first: &str, from_bytes: u64) -> Result<Response<Incoming>, DownloadError> {
-        let failed = |source| unreachable(first, source);
-        // Only a site on this machine may lead to a service on this machine.
-        let (mut next, mut allows_loopback) = (first.to_owned(), true);
-        for _ in 0..=REDIRECTS_MAX {
-            let insecure = || failed("the server redirects to a URL that is not https".into());
-            let url = secure_url(&next).ok_or_else(insecure)?;
-            let sent = timeout(SILENCE_MAX, self.send(&url, from_bytes, &mut allows_loopback)).await;
-            let response = sent.unwrap_or_else(|_| Err(silent())).map_err(failed)?;
-            let status = response.status();
-            match response.headers().get(LOCATION).filter(|_| status.is_redirection()) {
-                Some(location) => {
-                    let location = String::from_utf8_lossy(location.as_bytes());
-                    next = absolute_url(true, authority(&url), url.path(), &location);
-                }
-                None if status.is_success() => return Ok(response),
-                None => {
-                    let url = first.to_owned();
-                    return Err(DownloadError::Status { url, status });
-                }
-            }
-        }
-        Err(failed("the server redirects too often".into()))
-    }
-
-    async fn send(
-        &self,
-        url: &Uri,
-        from_bytes: u64,
-        allows_loopback: &mut bool,
-    ) -> Result<Response<Incoming>, HttpCause> {
-        let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
-        let addresses = outbound_url::resolve(host, url.port_u16().unwrap_or(HTTPS_PORT), *allows_loopback).await?;
-        *allows_loopback = addresses.iter().any(|address| leads_to_loopback(address.ip()));
-        let name = ServerName::try_from(host.to_owned())?;
-        let stream = handshake::connect(&self.tls, name, dial::connect(addresses).await?).await?;
-        let mut request = Request::get(url.path_and_query().map_or("/", |target| target.as_str()))
-            .header(HOST, authority(url))
-            .header(USER_AGENT, "revoada");
+    async fn get(&self, url: &str, from_bytes: u64) -> Result<WebAnswer, DownloadError> {
+        let first = WebUrl::parse(url).map_err(|error| unreachable(url, error.into()))?;
+        let mut request = WebRequest::get(first, SILENCE_MAX);
+        // The user has chosen the site, which may be on this machine.
+        request.allows_loopback = true;
         if from_bytes > 0 {
-            request = request.header(RANGE, format!("bytes={from_bytes}-"));
+            let range = HeaderValue::try_from(format!("bytes={from_bytes}-"));
+            let range = range.map_err(|error| unreachable(url, error.into()))?;
+            request.headers.insert(RANGE, range);
         }
-        let mut connection = http_client::open(stream, std::future::pending()).await?;
-        Ok(connection.send_request(request.body(SentBody::empty())?).await?)
+        match self.client.follow(request, REDIRECTS).await {
+            Ok(answer) if answer.status.is_success() => Ok(answer),
+            Ok(answer) => Err(DownloadError::Status {
+                url: url.to_owned(),
+                status: answer.status,
+            }),
+            Err(WebError::Authorities(error)) => Err(DownloadError::Authorities(error)),
+            Err(error) => Err(unreachable(url, error.into())),
+        }
     }
 }
 
@@ -351,10 +321,6 @@ async fn with_retries<T>(mut attempt: impl AsyncFnMut() -> Result<T, DownloadErr
         }
     }
     attempt().await
-}
-
-fn authority(url: &Uri) -> &str {
-    url.authority().map_or("", |authority| authority.as_str())
 }
 
 fn silent() -> HttpCause {

@@ -33,7 +33,7 @@ impl fmt::Display for DownloadSite {
 }
 
 /// Parses an `https` URL. A checksum that came over plain HTTP would prove nothing.
-pub(crate) fn secure_url(text: &str) -> Option<Uri> {
+fn secure_url(text: &str) -> Option<Uri> {
     let url: Uri = text.parse().ok()?;
     let authority = url.authority()?;
     let is_plain = authority.as_str() == authority.host() || authority.port_u16().is_some();

@@ -7,6 +7,7 @@
 //! FOLDER/kubernetes/etc/containerd/config.toml   its configuration, which the node writes
 //! FOLDER/kubernetes/etc/containerd/conf.d/       the operator's additions
 //! FOLDER/kubernetes/etc/containerd/certs.d/      the mirrors, which the node's registry writes
+//! FOLDER/kubernetes/etc/containerd/proxies       the digest of its proxy variables
 //! FOLDER/kubernetes/containerd/                  images and containers
 //! ```
 
@@ -32,6 +33,9 @@ pub(super) const STATE: &str = "/run/revoada-containerd";
 pub(super) const SOCKET: &str = "/run/revoada-containerd/containerd.sock";
 /// The folder of its configuration, in that of the node's Kubernetes.
 const SETTINGS: &str = "etc/containerd";
+/// The file in [`SETTINGS`] whose change restarts it with other proxy variables. Without a proxy it is empty, and adds nothing
+/// to the fingerprint.
+const PROXIES: &str = "proxies";
 /// The file in [`STATE`] with the digest of the sandbox image that was imported last.
 const IMPORTED: &str = "sandbox-image";
 /// The file in [`STATE`] with the folder of the node that has started containerd last.
@@ -49,17 +53,23 @@ pub(super) fn programs(host: &KubernetesHost) -> Option<Arc<ManagedPrograms>> {
 pub(super) fn start(host: &KubernetesHost) -> Option<SupervisedComponent> {
     let (managed, folder) = (programs(host)?, host.folder.clone());
     let settings = folder.join(SETTINGS);
+    let proxies = host.proxies.digest().unwrap_or_default();
     let find = move || {
-        prepare(&managed, &folder).map_err(|error| format!("cannot configure it in {}: {error}", folder.display()))
+        let prepared = prepare(&managed, &folder, &proxies);
+        prepared.map_err(|error| format!("cannot configure it in {}: {error}", folder.display()))
     };
     Some(SupervisedComponent::start(ComponentLaunch {
         name: CONTAINERD,
         find: Arc::new(find),
         arguments: vec![format!("--config={}", settings.join("config.toml").display())],
-        reads: vec![settings.join("config.toml"), settings.join("conf.d")],
+        reads: vec![
+            settings.join("config.toml"),
+            settings.join("conf.d"),
+            settings.join(PROXIES),
+        ],
         folder: host.folder.clone(),
         log: host.folder.join(format!("{CONTAINERD}.log")),
-        environment: &[],
+        environment: host.proxies.variables(),
         probe: ComponentProbe::Grpc(SOCKET.into()),
         see: host.see(CONTAINERD),
         address_from: None,
@@ -70,16 +80,18 @@ pub(super) fn start(host: &KubernetesHost) -> Option<SupervisedComponent> {
 }
 
 /// Writes its configuration, and returns its binary. Blocks for a moment.
-fn prepare(managed: &ManagedPrograms, folder: &Path) -> io::Result<FoundBinary> {
+fn prepare(managed: &ManagedPrograms, folder: &Path, proxies: &str) -> io::Result<FoundBinary> {
     let (release, settings) = (managed.installed()?, folder.join(SETTINGS));
     fs::create_dir_all(settings.join("conf.d"))?;
     claim(folder)?;
     // The kubelet takes its cgroup driver from the runtime.
     let has_systemd = Path::new("/run/systemd/system").is_dir();
     let text = configuration(folder, &managed.folder, &release.sandbox_image, has_systemd);
-    let file = settings.join("config.toml");
-    if !fs::read_to_string(&file).is_ok_and(|there| there == text) {
-        files::put(&file, &text)?;
+    for (name, text) in [("config.toml", text.as_str()), (PROXIES, proxies)] {
+        let file = settings.join(name);
+        if !fs::read_to_string(&file).is_ok_and(|there| there == text) {
+            files::put(&file, text)?;
+        }
     }
     Ok(FoundBinary {
         file: managed.folder.bin().join(CONTAINERD),

@@ -263,7 +263,7 @@ impl KubernetesHost {
             reads: own.into_iter().chain(declared.reads).collect(),
             folder: self.folder.clone(),
             log: self.folder.join(format!("{name}.log")),
-            environment: &[],
+            environment: Vec::new(),
             probe: ComponentProbe::Http(ReadinessProbe {
                 address,
                 path,

@@ -95,6 +95,7 @@ use revoada_mesh::consensus::Consensus;
 use revoada_mesh::keyspace::WallClock;
 use revoada_mesh::membership::GossipView;
 use revoada_mesh::runtime::Runtime;
+use revoada_net::proxy_settings::ProxySettings;
 use revoada_node::hooks::SupervisedComponents;
 use revoada_supervise::SupervisedComponent;
 use tokio::sync::watch;
@@ -250,6 +251,8 @@ pub struct KubernetesContext {
     pub access: AccessControl,
     /// Its audit log.
     pub audit: AuditTrail,
+    /// The proxies for its own containerd.
+    pub proxies: ProxySettings,
     /// The cluster's volumes; none in a build without jobs.
     pub volumes: Option<Arc<dyn volume_store::VolumeStore>>,
     /// The store of the programs, in a cluster with `managedPrograms`.
@@ -293,6 +296,7 @@ impl Kubernetes {
             credentials,
             webhook,
             audit: parts.audit,
+            proxies: parts.proxies,
             kubelet: Arc::new(OwnKubelet::new(
                 programs.clone(),
                 &settings.place.name,
@@ -416,6 +420,7 @@ struct KubernetesHost {
     /// Answers the API server's questions about users; none if its listener could not be opened.
     webhook: Option<UserWebhook>,
     audit: AuditTrail,
+    proxies: ProxySettings,
     /// The kubelet of this machine.
     kubelet: Arc<OwnKubelet>,
     /// The API servers of the cluster.

@@ -336,7 +336,7 @@ fn start(
         reads,
         folder: host.folder.clone(),
         log: host.folder.join(format!("{name}.log")),
-        environment: &CONSISTENT_LISTS,
+        environment: CONSISTENT_LISTS.map(|(name, value)| (name, value.to_owned())).into(),
         probe: ComponentProbe::Http(ReadinessProbe {
             address: SocketAddr::from((Ipv4Addr::LOCALHOST, health)),
             path,

@@ -8,6 +8,7 @@ use std::ops::Range;
 
 use instant_acme::{Account, CertificateIdentifier, Error, ExternalAccountKey, NewAccount, Problem};
 use revoada_core::error::ErrorChain;
+use revoada_net::proxy_settings::ProxySettings;
 use revoada_net::tls;
 use serde::{Deserialize, Serialize};
 
@@ -169,12 +170,15 @@ pub(crate) async fn renewal_advice(
 ///
 /// # Errors
 /// The CA does not answer.
-pub async fn terms_of_service(settings: &CertificateSettings) -> Result<Option<String>, AcmeFailure> {
+pub async fn terms_of_service(
+    settings: &CertificateSettings,
+    proxies: ProxySettings,
+) -> Result<Option<String>, AcmeFailure> {
     match settings.directory() {
         None => Ok(None),
         Some(LETS_ENCRYPT) => Ok(Some(LETS_ENCRYPT_TERMS.to_owned())),
         Some(_) => {
-            let directory = CaClient::open(settings).await?.read_directory().await?;
+            let directory = CaClient::of(settings, proxies)?.read_directory().await?;
             Ok(directory["meta"]["termsOfService"].as_str().map(str::to_owned))
         }
     }

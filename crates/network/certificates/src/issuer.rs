@@ -14,6 +14,7 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use instant_acme::Account;
 use parking_lot::Mutex;
+use revoada_net::proxy_settings::ProxySettings;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::{Notify, watch};
@@ -77,6 +78,9 @@ pub struct IssuerStopped {
 pub trait IssuerCluster: Send + Sync {
     /// Returns the time, in milliseconds since 1970.
     fn now_ms(&self) -> u64;
+
+    /// Returns the proxies on the way to a CA.
+    fn proxies(&self) -> ProxySettings;
 
     /// Changes records durably, all or none.
     ///
@@ -323,7 +327,7 @@ impl CertificateIssuer {
     }
 
     async fn attempt_order(&self, host: &str, settings: &CertificateSettings) -> Result<KeyedCertificate, AcmeFailure> {
-        let (client, record) = (CaClient::open(settings).await?, self.record(host));
+        let (client, record) = (CaClient::of(settings, self.cluster.proxies())?, self.record(host));
         // Without `ask_ms` the CA has no renewal information. After a failure, `replaces` may have been its cause.
         let replaces = record.issued.as_ref().filter(|issued| {
             issued.directory.as_deref() == settings.directory() && issued.ask_ms.is_some() && record.failure.is_none()
@@ -351,7 +355,8 @@ impl CertificateIssuer {
             return Ok(());
         };
         let asking = async {
-            let account = self.open_account(&CaClient::open(settings).await?, settings).await?;
+            let client = CaClient::of(settings, self.cluster.proxies())?;
+            let account = self.open_account(&client, settings).await?;
             acme::renewal_advice(&account, &issued.certificate).await
         };
         let (advice, now_ms) = (asking.await, self.cluster.now_ms());

@@ -16,6 +16,7 @@ use revoada_certificates::{CertificatesStatus, TlsSecret};
 use revoada_core::error::ErrorKind;
 use revoada_mesh::keyspace::WallClock;
 use revoada_mesh::membership::GossipView;
+use revoada_net::proxy_settings::ProxySettings;
 use revoada_node::SubsystemContext;
 use revoada_node::subsystem::{LeaderRefusal, Subsystem};
 use revoada_rpc::NodeRpc;
@@ -45,6 +46,7 @@ struct CertificatesNode {
     keyspace: Arc<dyn Keyspace>,
     gossip: watch::Receiver<GossipView>,
     clock_ms: WallClock,
+    proxies: ProxySettings,
     /// The issuer, while this node leads.
     term: Mutex<Option<Arc<IssuerTerm>>>,
     /// The last warning from the leader, while this node serves.
@@ -63,6 +65,7 @@ impl IngressCertificates {
             keyspace: node.keyspace.clone(),
             gossip: node.view.clone(),
             clock_ms: node.clock_ms.clone(),
+            proxies: node.proxies.clone(),
             term: Mutex::default(),
             warning: Mutex::default(),
         });

@@ -5,11 +5,11 @@
 //! It gives that account's private images to every client.
 
 mod access;
+mod answer;
 mod blobs;
 mod challenge;
 mod claim;
 mod client;
-mod connection;
 mod download;
 mod failure;
 mod limits;
@@ -26,6 +26,7 @@ use bytes::Bytes;
 use revoada_content::{BlobInfo, BlobStream, ContentError, ContentService, ImageDigest, ImageReference};
 use revoada_core::declaration::UpstreamRegistry;
 use revoada_core::error::ErrorKind;
+use revoada_net::web_client::WebClient;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use self::blobs::RunningDownloads;
@@ -114,14 +115,14 @@ struct MirrorPull {
 
 impl RegistryMirror {
     /// Makes the mirror. It does nothing until the first request.
-    pub fn new(content: ContentService, clock_ms: RegistryClock) -> Self {
+    pub fn new(content: ContentService, clock_ms: RegistryClock, web: WebClient) -> Self {
         let stop = CancellationToken::new();
         Self {
             _running: stop.clone().drop_guard(),
             node: Arc::new(MirrorState {
                 content,
                 clock_ms,
-                client: UpstreamClient::default(),
+                client: UpstreamClient::new(web),
                 hasher: LoginHasher::default(),
                 asked: RecentValues::default(),
                 downloads: RunningDownloads::default(),

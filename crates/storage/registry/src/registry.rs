@@ -9,6 +9,9 @@ use axum::extract::Request;
 use axum::http::{Method, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use revoada_content::{ContentService, NeededImage};
+use revoada_net::proxy_settings::ProxySettings;
+use revoada_net::tls::ServerTrust;
+use revoada_net::web_client::WebClient;
 use revoada_store::access::{AccessControl, AuthenticatedCaller};
 use revoada_store::audit::AuditTrail;
 use tokio::sync::Semaphore;
@@ -33,6 +36,8 @@ pub struct RegistrySettings {
     pub access: AccessControl,
     /// The audit log.
     pub audit: AuditTrail,
+    /// The proxies on the way to upstream registries.
+    pub proxies: ProxySettings,
 }
 
 /// The registry of one node. Cloning it is cheap.
@@ -42,10 +47,15 @@ pub struct ImageRegistry(Arc<RegistryState>);
 impl ImageRegistry {
     /// Makes the registry.
     pub fn new(settings: RegistrySettings) -> Self {
-        let RegistrySettings { content, access, audit } = settings;
-        let clock = access.clone();
+        let RegistrySettings {
+            content,
+            access,
+            audit,
+            proxies,
+        } = settings;
+        let (clock, web) = (access.clone(), WebClient::new(proxies, ServerTrust::System));
         Self(Arc::new(RegistryState {
-            mirror: RegistryMirror::new(content.clone(), Arc::new(move || clock.node().now_ms())),
+            mirror: RegistryMirror::new(content.clone(), Arc::new(move || clock.node().now_ms()), web),
             engine_logins: EngineLogins::new(content.clone(), access.clone()),
             content,
             access,

@@ -53,7 +53,7 @@ impl ComparedSide {
     /// Three nodes of revoada that vote, as `up` starts them.
     pub fn revoada(setting: &ComparisonSetting, name: &str) -> Result<Self> {
         let folder = setting.base.join(format!("{name}-revoada"));
-        let shape = ["--topology", "quorum-3m", "--nodes", "3", "--face", "etcd"];
+        let shape = ["--topology", "quorum-3m", "--nodes", "3", "--api", "etcd"];
         let cluster = CommandLineCluster::up_in(setting.binary, folder, &shape)?.cluster;
         let record = cluster.record()?;
         let nodes = record["nodes"].as_array().map_or(&[][..], Vec::as_slice);

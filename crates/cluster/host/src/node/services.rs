@@ -252,6 +252,7 @@ fn subsystem_context<'a>(
         member: &node.member,
         view: working.gossip.view(),
         keyspace: working.keyspace.clone(),
+        proxies: crate::proxies::of_node(&options.config, &node.cluster_file, roster.clone()),
         rpc: NodeRpc::new(node.transport.clone(), roster),
         admin: working.member.admin.clone(),
         access: working.access.clone(),

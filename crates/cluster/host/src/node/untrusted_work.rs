@@ -53,6 +53,7 @@ impl UntrustedWork<'_> {
             role: revoada_jobs::AgentRole::Tasks,
             address: self.address.clone(),
             rpc: rpc.clone(),
+            proxies: crate::proxies::of_node(&options.config, self.cluster_file, roster.clone()),
             roster,
             upstreams: self.upstreams(),
             hooks: Vec::new(),

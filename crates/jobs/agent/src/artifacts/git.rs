@@ -1,22 +1,23 @@
 //! Repositories, by the `git` command.
 //!
 //! Git works in a folder that no task reaches, without the machine's configuration, hooks or credentials. It speaks only HTTP
-//! and HTTPS, to addresses that the node has checked, and so follows no redirects.
+//! and HTTPS, to addresses that the node has checked or through its proxy, and so follows no redirects.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
+use revoada_net::web_client::{WebClient, WebRoute};
 use revoada_scheduler::StringMap;
 
 use super::ArtifactError;
 use super::limits::{DOWNLOAD_BYTES_MAX, ENTRIES_MAX, MEASURE_EVERY, SILENCE_MAX};
 use super::source::ArtifactSource;
 use crate::driver::CommandLine;
-use crate::outbound;
 use crate::subprocess::{self, ProgramExit};
 
 /// Checks out a repository in `folder`, which is empty.
 pub(super) async fn check_out(
+    client: &WebClient,
     source: &ArtifactSource,
     headers: &StringMap,
     allows_loopback: bool,
@@ -36,7 +37,8 @@ pub(super) async fn check_out(
     if let Some(name) = reference.filter(|name| name.starts_with('-')) {
         return Err(ArtifactError::refused(format!("invalid ref {name:?}")));
     }
-    let env = environment(source, headers, allows_loopback).await?;
+    let url = &source.address.url;
+    let env = environment(source, headers, client.route(url, allows_loopback).await?)?;
     let git = |arguments: &[&str]| CommandLine {
         program: "git".into(),
         arguments: arguments.iter().map(|word| (*word).to_owned()).collect(),
@@ -49,11 +51,9 @@ pub(super) async fn check_out(
         clone.arguments.push(format!("--depth={depth}"));
         clone.arguments.extend(reference.map(|name| format!("--branch={name}")));
     }
-    clone.arguments.extend([
-        "--".into(),
-        source.address.origin() + &source.address.target,
-        ".".into(),
-    ]);
+    clone
+        .arguments
+        .extend(["--".into(), url.origin() + &url.target, ".".into()]);
     run(&clone, folder).await?;
     match reference.filter(|_| depth.is_none()) {
         Some(name) => run(&git(&["checkout", "--quiet", name, "--"]), folder).await,
@@ -62,29 +62,26 @@ pub(super) async fn check_out(
 }
 
 /// Returns git's whole environment. Its settings are there, since every user of the machine can read its arguments.
-async fn environment(
-    source: &ArtifactSource,
-    headers: &StringMap,
-    allows_loopback: bool,
-) -> Result<StringMap, ArtifactError> {
+fn environment(source: &ArtifactSource, headers: &StringMap, route: WebRoute) -> Result<StringMap, ArtifactError> {
     let address = &source.address;
-    let checked = outbound::resolve(&address.host, address.port, allows_loopback).await?;
-    let written = |found: &std::net::SocketAddr| match found.ip() {
-        IpAddr::V4(ip) => ip.to_string(),
-        IpAddr::V6(ip) => format!("[{ip}]"),
-    };
-    let checked = checked.iter().map(written).collect::<Vec<_>>().join(",");
     let mut settings = vec![
         ("core.hooksPath", "/dev/null".to_owned()),
         ("http.followRedirects", "false".to_owned()),
         ("http.lowSpeedLimit", "1".to_owned()),
         ("http.lowSpeedTime", SILENCE_MAX.as_secs().to_string()),
     ];
-    if !address.host.starts_with('[') {
-        settings.push((
-            "http.curloptResolve",
-            format!("{}:{}:{checked}", address.host, address.port),
-        ));
+    match (route, address.url.host_and_port()) {
+        (WebRoute::Proxy(proxy), _) => settings.push(("http.proxy", proxy.url_with_login)),
+        // An IPv6 address needs no lookup.
+        (WebRoute::Direct(_), (host, _)) if host.contains(':') => {}
+        (WebRoute::Direct(checked), (host, port)) => {
+            let written = |found: &SocketAddr| match found.ip() {
+                IpAddr::V4(ip) => ip.to_string(),
+                IpAddr::V6(ip) => format!("[{ip}]"),
+            };
+            let checked = checked.iter().map(written).collect::<Vec<_>>().join(",");
+            settings.push(("http.curloptResolve", format!("{host}:{port}:{checked}")));
+        }
     }
     let login = address
         .authorization
@@ -161,4 +158,30 @@ fn is_oversized(folder: PathBuf) -> bool {
         }
     }
     false
+}
+
+#[cfg(test)]
+mod tests {
+    use revoada_net::proxy_settings::ProxySettings;
+    use revoada_net::tls::ServerTrust;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn git_gets_the_proxy_or_the_checked_address() {
+        let proxy = "http://u:p@127.0.0.1:3128";
+        let proxies = ProxySettings::from_variables(|name| (name == "HTTPS_PROXY").then(|| proxy.to_owned()));
+        let client = WebClient::new(proxies, ServerTrust::System);
+        // Nothing is looked up or connected to.
+        for (host, expected) in [
+            ("192.0.2.1", ["http.proxy", proxy]),
+            ("127.0.0.1", ["http.curloptResolve", "127.0.0.1:443:127.0.0.1"]),
+        ] {
+            let source = ArtifactSource::parse(&format!("git::https://{host}/a"), &StringMap::new()).unwrap();
+            let route = client.route(&source.address.url, true).await.unwrap();
+            let env = environment(&source, &StringMap::new(), route).unwrap();
+            let last = ["KEY", "VALUE"].map(|part| env[&format!("GIT_CONFIG_{part}_4")].as_str());
+            assert_eq!((last, env["GIT_CONFIG_COUNT"].as_str()), (expected, "5"));
+        }
+    }
 }

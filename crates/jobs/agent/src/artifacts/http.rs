@@ -2,13 +2,12 @@
 
 use std::fs::File;
 
-use axum::body::Body;
 use http_body_util::BodyExt as _;
-use hyper::body::{Body as _, Incoming};
-use hyper::header::{AUTHORIZATION, HOST, HeaderName, HeaderValue, LOCATION, USER_AGENT};
-use hyper::{HeaderMap, Request};
+use hyper::HeaderMap;
+use hyper::body::Body as _;
+use hyper::header::{AUTHORIZATION, HeaderName, HeaderValue};
 use revoada_core::error::ErrorChain;
-use revoada_net::tls::ServerTrust;
+use revoada_net::web_client::{RedirectRules, WebBody, WebClient, WebRequest};
 use revoada_scheduler::StringMap;
 use tokio::io::AsyncWriteExt as _;
 use tokio::time::timeout;
@@ -16,54 +15,34 @@ use tokio::time::timeout;
 use super::ArtifactError;
 use super::limits::{DOWNLOAD_BYTES_MAX, REDIRECTS_MAX, SILENCE_MAX};
 use super::source::WebAddress;
-use crate::outbound::{self, OutboundResponse};
+use crate::outbound;
 
 /// The size of the writes to the disk.
 const WRITE_BYTES: usize = 256 << 10;
 
 /// Writes the resource at an address to a file. Only the first server gets the headers and the password.
 pub(super) async fn fetch(
-    first: &WebAddress,
+    client: &WebClient,
+    address: &WebAddress,
     headers: &StringMap,
     allows_loopback: bool,
     file: File,
 ) -> Result<(), ArtifactError> {
-    let private = private_headers(first, headers)?;
-    let mut address = first.clone();
-    for _ in 0..=REDIRECTS_MAX {
-        let mut request = Request::get(&address.target)
-            .header(HOST, address.authority())
-            .header(USER_AGENT, "revoada")
-            .body(Body::empty())
-            .map_err(|_| ArtifactError::refused("the URL is not valid"))?;
-        if address.origin() == first.origin() {
-            request.headers_mut().extend(private.clone());
-        }
-        let trust = address.is_secure.then_some(ServerTrust::System);
-        let sent = timeout(
-            SILENCE_MAX,
-            Box::pin(outbound::send(
-                &address.host,
-                address.port,
-                allows_loopback,
-                trust,
-                request,
-            )),
-        );
-        let OutboundResponse {
-            response,
-            connection: _connection,
-        } = sent.await.map_err(|_| silent())??;
-        let status = response.status();
-        match response.headers().get(LOCATION).filter(|_| status.is_redirection()) {
-            Some(location) => address = address.join(&String::from_utf8_lossy(location.as_bytes()))?,
-            None if status.is_success() => return save(response.into_body(), file).await,
-            None => return Err(ArtifactError::failed(format!("bad response code: {}", status.as_u16()))),
-        }
+    let request = WebRequest {
+        credentials: private_headers(address, headers)?,
+        allows_loopback,
+        ..WebRequest::get(address.url.clone(), SILENCE_MAX)
+    };
+    let rules = RedirectRules {
+        most: REDIRECTS_MAX,
+        may_leave_tls: true,
+    };
+    let answer = client.follow(request, rules).await?;
+    if !answer.status.is_success() {
+        let code = answer.status.as_u16();
+        return Err(ArtifactError::failed(format!("bad response code: {code}")));
     }
-    Err(ArtifactError::failed(format!(
-        "stopped after {REDIRECTS_MAX} redirects"
-    )))
+    save(answer.body, file).await
 }
 
 fn private_headers(address: &WebAddress, headers: &StringMap) -> Result<HeaderMap, ArtifactError> {
@@ -88,7 +67,7 @@ fn silent() -> ArtifactError {
     ArtifactError::failed(format!("the server sent nothing for {SILENCE_MAX:?}"))
 }
 
-async fn save(mut body: Incoming, file: File) -> Result<(), ArtifactError> {
+async fn save(mut body: WebBody, file: File) -> Result<(), ArtifactError> {
     let mut file = tokio::io::BufWriter::with_capacity(WRITE_BYTES, tokio::fs::File::from_std(file));
     let mut saved = 0_u64;
     loop {

@@ -8,7 +8,7 @@ use hyper::Uri;
 use md5::Digest as _;
 use percent_encoding::percent_decode_str;
 use revoada_core::go_syntax::{parse_bool, query_escape};
-use revoada_net::outbound_url::{absolute_url, escape_typed};
+use revoada_net::outbound_url::{InvalidUrl, WebUrl, escape_typed};
 use revoada_scheduler::StringMap;
 use ring::digest;
 
@@ -44,12 +44,7 @@ pub(super) enum ArchiveKind {
 /// An address of HTTP or HTTPS.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct WebAddress {
-    pub is_secure: bool,
-    /// A name or an address; one of IPv6 in brackets.
-    pub host: String,
-    pub port: u16,
-    /// The path and the query.
-    pub target: String,
+    pub url: WebUrl,
     /// The value of `Authorization` for its user and password.
     pub authorization: Option<String>,
 }
@@ -57,68 +52,22 @@ pub(super) struct WebAddress {
 impl WebAddress {
     pub fn parse(url: &str) -> Result<Self, ArtifactError> {
         let url = escape_typed(url);
-        let is_secure = match url
-            .split_once("://")
-            .map(|(scheme, _)| scheme.to_lowercase())
-            .as_deref()
-        {
-            Some("http") => false,
-            Some("https") => true,
+        let scheme = url.split_once("://").map(|(scheme, _)| scheme.to_lowercase());
+        match scheme.as_deref() {
+            Some("http" | "https") => {}
             Some(scheme) => return Err(unsupported(scheme)),
             None => return Err(ArtifactError::refused("the source must be an http or https URL")),
-        };
-        let invalid = || ArtifactError::refused("the URL is not valid");
+        }
+        let invalid = || ArtifactError::refused(InvalidUrl.to_string());
         let uri: Uri = url.parse().map_err(|_| invalid())?;
-        let authority = uri
-            .authority()
-            .filter(|authority| !authority.host().is_empty())
-            .ok_or_else(invalid)?;
-        let (login, server) = authority.as_str().rsplit_once('@').unwrap_or(("", authority.as_str()));
-        let port = match server
-            .strip_prefix(authority.host())
-            .and_then(|rest| rest.strip_prefix(':'))
-        {
-            Some(port) => port.parse().map_err(|_| invalid())?,
-            None if is_secure => 443,
-            None => 80,
-        };
+        let authority = uri.authority().map_or("", |authority| authority.as_str());
+        let login = authority.rsplit_once('@').map_or("", |(login, _)| login);
         let pair = percent_decoded(login) + if login.contains(':') { "" } else { ":" };
         Ok(Self {
-            is_secure,
-            host: authority.host().to_lowercase(),
-            port,
-            target: uri
-                .query()
-                .map_or_else(|| uri.path().to_owned(), |query| format!("{}?{query}", uri.path())),
+            url: WebUrl::of(&uri).map_err(|_| invalid())?,
             authorization: (!login.is_empty())
                 .then(|| format!("Basic {}", base64::engine::general_purpose::STANDARD.encode(pair))),
         })
-    }
-
-    /// Returns the value of the header `Host`.
-    pub fn authority(&self) -> String {
-        match (self.is_secure, self.port) {
-            (false, 80) | (true, 443) => self.host.clone(),
-            (_, port) => format!("{}:{port}", self.host),
-        }
-    }
-
-    /// Returns its scheme, host and port.
-    pub fn origin(&self) -> String {
-        format!(
-            "{}://{}",
-            if self.is_secure { "https" } else { "http" },
-            self.authority()
-        )
-    }
-
-    pub fn path(&self) -> &str {
-        self.target.split('?').next().unwrap_or_default()
-    }
-
-    /// Returns the address that a redirect names.
-    pub fn join(&self, location: &str) -> Result<Self, ArtifactError> {
-        Self::parse(&absolute_url(self.is_secure, &self.authority(), &self.target, location))
     }
 }
 
@@ -193,7 +142,7 @@ impl ArtifactSource {
 
     /// Returns the name of the downloaded file.
     pub fn file_name(&self) -> String {
-        let last = self.address.path().rsplit('/').next().unwrap_or_default();
+        let last = self.address.url.path().rsplit('/').next().unwrap_or_default();
         self.option("filename")
             .map_or_else(|| percent_decoded(last), str::to_owned)
     }
@@ -202,6 +151,7 @@ impl ArtifactSource {
     pub fn archive(&self) -> Result<Option<ArchiveKind>, ArtifactError> {
         let has_ending = |ending: &str| {
             self.address
+                .url
                 .path()
                 .strip_suffix(ending)
                 .is_some_and(|stem| stem.ends_with('.'))

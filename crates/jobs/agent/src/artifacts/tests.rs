@@ -228,7 +228,7 @@ async fn bad_sources_are_refused_by_name_and_without_their_secrets() {
     assert_eq!(
         (
             short.is_git,
-            &*short.address.target,
+            &*short.address.url.target,
             &*short.folder,
             short.option("ref")
         ),
@@ -280,7 +280,7 @@ async fn a_redirect_to_another_server_gets_no_headers() {
             .await
             .err()
             .unwrap()
-            .contains("after 10 redirects")
+            .contains("redirects more than 10 times")
     );
 }
 

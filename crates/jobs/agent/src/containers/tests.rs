@@ -88,6 +88,7 @@ impl TestMachine {
             engine,
             registry: None,
             watchdog: None,
+            proxies: Default::default(),
             mirror_key: None,
             peers,
             switch: None,

@@ -103,6 +103,7 @@ impl AgentBench {
             engine: Some(place.path().join("no-engine")),
             registry: None,
             watchdog: None,
+            proxies: Default::default(),
             mirror_key: None,
             peers: Arc::new(|_| Box::pin(async { Err(std::io::ErrorKind::NotConnected.into()) })),
             switch: None,

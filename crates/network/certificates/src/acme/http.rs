@@ -6,23 +6,22 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use hyper::header::{HOST, HeaderValue, RETRY_AFTER, USER_AGENT};
+use hyper::header::{HeaderValue, RETRY_AFTER, USER_AGENT};
 use hyper::{Request, Response, StatusCode};
 use instant_acme::{BodyWrapper, BytesResponse, Error, HttpClient};
-use revoada_core::error::ErrorChain;
-use revoada_net::dial;
-use revoada_net::http_client::{HttpCause, exchange};
-use revoada_net::tls::{ClientTls, ServerTrust, TlsRules};
-use revoada_system::task;
-use rustls::pki_types::ServerName;
+use revoada_net::http_body::read_within;
+use revoada_net::http_client::HttpCause;
+use revoada_net::outbound_url::WebUrl;
+use revoada_net::proxy_settings::ProxySettings;
+use revoada_net::tls::ServerTrust;
+use revoada_net::web_client::{WebClient, WebError, WebRequest};
 use serde_json::Value;
-use tokio_rustls::TlsConnector;
 
 use super::AcmeFailure;
 use crate::CertificateSettings;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-const ANSWER_BYTES_MAX: usize = 1 << 20;
+const BODY_BYTES_MAX: usize = 1 << 20;
 /// RFC 8555 requires the name of the client in every request.
 const CLIENT_NAME: &str = concat!("revoada/", env!("CARGO_PKG_VERSION"), " instant-acme");
 
@@ -37,27 +36,21 @@ struct CaUnreachable {
 #[derive(Clone)]
 pub(crate) struct CaClient {
     directory: Arc<str>,
-    tls: TlsConnector,
+    web: Arc<WebClient>,
     /// The pause that the CA has asked for when it last turned a request away.
     retry_after_ms: Arc<AtomicU64>,
 }
 
 impl CaClient {
-    /// Reads the trusted certificates. It sends nothing.
-    pub async fn open(settings: &CertificateSettings) -> Result<Self, AcmeFailure> {
+    /// Makes the client of the chosen CA. It sends nothing.
+    pub fn of(settings: &CertificateSettings, proxies: ProxySettings) -> Result<Self, AcmeFailure> {
         let directory = settings
             .directory()
             .ok_or_else(|| AcmeFailure::temporary("no CA is chosen"))?;
-        let tls = ClientTls {
-            shown: None,
-            trust: settings.acme_ca.clone().map_or(ServerTrust::System, ServerTrust::Pem),
-            rules: TlsRules::default(),
-        };
-        let config = task::blocking(move || tls.config(&[b"http/1.1"])).await;
-        let config = config.map_err(|error| AcmeFailure::temporary(ErrorChain(&error).to_string()))?;
+        let trust = settings.acme_ca.clone().map_or(ServerTrust::System, ServerTrust::Pem);
         Ok(Self {
             directory: directory.into(),
-            tls: TlsConnector::from(config),
+            web: Arc::new(WebClient::new(proxies, trust)),
             retry_after_ms: Arc::default(),
         })
     }
@@ -77,8 +70,7 @@ impl CaClient {
 
     async fn send(&self, request: Request<BodyWrapper<Bytes>>) -> Result<Response<Bytes>, Error> {
         let authority = request.uri().authority().map(ToString::to_string).unwrap_or_default();
-        let sent = tokio::time::timeout(REQUEST_TIMEOUT, self.connect_and_send(&authority, request)).await;
-        let sent = sent.unwrap_or_else(|_| Err("it does not answer".into()));
+        let sent = self.exchange(request).await;
         let response = sent.map_err(|source| Error::Other(Box::new(CaUnreachable { authority, source })))?;
         if let StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE = response.status() {
             let header = response.headers().get(RETRY_AFTER);
@@ -89,30 +81,34 @@ impl CaClient {
         Ok(response)
     }
 
-    async fn connect_and_send(
-        &self,
-        authority: &str,
-        mut request: Request<BodyWrapper<Bytes>>,
-    ) -> Result<Response<Bytes>, HttpCause> {
-        let url = request.uri().clone();
-        let host = url.host().filter(|_| url.scheme_str() == Some("https"));
-        let host = host.ok_or("its URL is not one of HTTPS")?.trim_matches(['[', ']']);
-        *request.uri_mut() = url.path_and_query().map_or("/", |target| target.as_str()).parse()?;
-        request.headers_mut().insert(HOST, HeaderValue::from_str(authority)?);
-        request
-            .headers_mut()
-            .insert(USER_AGENT, HeaderValue::from_static(CLIENT_NAME));
-        let stream = dial::connect_to((host, url.port_u16().unwrap_or(443))).await?;
-        let name = ServerName::try_from(host.to_owned())?;
-        let stream = self.tls.connect(name, stream).await.map_err(|error| {
-            match error.get_ref().and_then(|cause| cause.downcast_ref()) {
-                Some(rustls::Error::InvalidCertificate(_)) => {
-                    format!("{error}; --acme-ca names the root of a private CA").into()
-                }
-                _ => HttpCause::from(error),
-            }
-        })?;
-        exchange(stream, request, ANSWER_BYTES_MAX).await
+    async fn exchange(&self, request: Request<BodyWrapper<Bytes>>) -> Result<Response<Bytes>, HttpCause> {
+        let (mut head, body) = request.into_parts();
+        let url = WebUrl::of(&head.uri).ok().filter(|url| url.has_tls);
+        let url = url.ok_or("its URL is not one of HTTPS")?;
+        head.headers.insert(USER_AGENT, HeaderValue::from_static(CLIENT_NAME));
+        let body = read_within(body, BODY_BYTES_MAX, REQUEST_TIMEOUT).await?;
+        let request = WebRequest {
+            method: head.method,
+            headers: head.headers,
+            body,
+            // A private CA may run on this machine.
+            allows_loopback: true,
+            ..WebRequest::get(url, REQUEST_TIMEOUT)
+        };
+        let answer = self.web.send(&request).await.map_err(with_remedy)?;
+        let mut response = Response::new(read_within(answer.body, BODY_BYTES_MAX, REQUEST_TIMEOUT).await?);
+        *response.status_mut() = answer.status;
+        *response.headers_mut() = answer.headers;
+        Ok(response)
+    }
+}
+
+fn with_remedy(error: WebError) -> HttpCause {
+    match error.tls_cause() {
+        Some(cause @ rustls::Error::InvalidCertificate(_)) => {
+            format!("{cause}; --acme-ca names the root of a private CA").into()
+        }
+        _ => error.into(),
     }
 }
 

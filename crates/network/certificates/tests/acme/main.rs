@@ -14,6 +14,7 @@ use revoada_certificates::{
     CertificateDemand, CertificateIssuer, CertificateSettings, CertificateSource, CertificateStatus, CertificateWish,
     IssuerCluster, IssuerStopped, KeyedCertificate, RecordWrite, terms_of_service,
 };
+use revoada_net::proxy_settings::ProxySettings;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpListener;
 use tokio::time::sleep;
@@ -42,6 +43,10 @@ impl IssuerCluster for MemoryCluster {
             .as_millis()
             .try_into()
             .unwrap()
+    }
+
+    fn proxies(&self) -> ProxySettings {
+        ProxySettings::default()
     }
 
     async fn write(&self, writes: Vec<RecordWrite>) -> Result<(), IssuerStopped> {
@@ -177,7 +182,7 @@ async fn each_public_name_is_ordered_once_and_a_refusal_shows_the_reason() {
         &["a.example.org", "b.example.org", "blocked.org", "web.shop.localhost"],
     );
     assert!(
-        terms_of_service(&demand.settings)
+        terms_of_service(&demand.settings, ProxySettings::default())
             .await
             .unwrap()
             .unwrap()
@@ -307,7 +312,10 @@ async fn a_ca_that_is_not_trusted_names_the_flag() {
             .cert
             .pem(),
     );
-    let failure = terms_of_service(&settings).await.unwrap_err().to_string();
+    let failure = terms_of_service(&settings, ProxySettings::default())
+        .await
+        .unwrap_err()
+        .to_string();
     assert!(
         failure.starts_with("cannot reach the CA at 127.") && failure.contains("--acme-ca"),
         "{failure}"

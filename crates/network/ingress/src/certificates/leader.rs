@@ -16,6 +16,7 @@ use revoada_mesh::keyspace::WallClock;
 use revoada_mesh::membership::GossipView;
 use revoada_mesh::runtime::Instant as _;
 use revoada_net::backoff::Backoff;
+use revoada_net::proxy_settings::ProxySettings;
 use revoada_net::random::insecure_random_u64;
 use revoada_store::{Consistency, Keyspace};
 use tokio::sync::watch;
@@ -58,6 +59,7 @@ pub(super) struct TermCluster {
     demand: Arc<dyn IngressDemand>,
     gossip: watch::Receiver<GossipView>,
     clock_ms: WallClock,
+    proxies: ProxySettings,
 }
 
 fn stopped(error: &(dyn std::error::Error + 'static)) -> IssuerStopped {
@@ -69,6 +71,10 @@ fn stopped(error: &(dyn std::error::Error + 'static)) -> IssuerStopped {
 impl IssuerCluster for TermCluster {
     fn now_ms(&self) -> u64 {
         (self.clock_ms)()
+    }
+
+    fn proxies(&self) -> ProxySettings {
+        self.proxies.clone()
     }
 
     async fn write(&self, writes: Vec<RecordWrite>) -> Result<(), IssuerStopped> {
@@ -175,6 +181,7 @@ impl CertificatesNode {
             demand: self.parts.demand.clone(),
             gossip: self.gossip.clone(),
             clock_ms: self.clock_ms.clone(),
+            proxies: self.proxies.clone(),
         });
         let claim = Txn::always(vec![TxnOp::put(WRITER, cluster.id.to_string())]);
         self.keyspace.txn(claim).await.map_err(|error| stopped(&error))?;

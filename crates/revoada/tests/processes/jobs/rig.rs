@@ -189,6 +189,7 @@ impl JobsRig {
         command
             .args(arguments)
             .current_dir(self.cluster.path())
+            .env("NO_PROXY", "*")
             .stdin(Stdio::null());
         command
     }

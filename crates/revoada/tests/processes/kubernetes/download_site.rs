@@ -66,8 +66,9 @@ impl DownloadSite {
     }
 
     /// Returns the variables that lead a command here, and nowhere else.
-    pub fn environment(&self) -> [(&'static str, String); 3] {
+    pub fn environment(&self) -> [(&'static str, String); 4] {
         [
+            ("NO_PROXY", "*".to_owned()),
             ("REVOADA_KUBERNETES_SITE", format!("https://{}/k8s", self.address)),
             ("REVOADA_GITHUB_SITE", format!("https://{}/github", self.address)),
             ("SSL_CERT_FILE", self.path().join("cert.pem").display().to_string()),

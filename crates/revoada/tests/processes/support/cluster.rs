@@ -115,7 +115,9 @@ impl NodeProcess {
                 "RUST_LOG",
                 "warn,openraft=error,revoada=info,revoada_host=info,revoada_node=info,revoada_mesh=info",
             )
-            .env("NO_COLOR", "1");
+            .env("NO_COLOR", "1")
+            // A proxy of this machine does not reach the servers of a test.
+            .env("NO_PROXY", "*");
         command.envs(self.environment.iter().map(|(name, value)| (name, value)));
         command
     }

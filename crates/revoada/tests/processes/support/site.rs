@@ -76,6 +76,7 @@ impl Machine {
         }
         command
             .env("REVOADA_FAILPOINTS", self.failpoints())
+            .env("NO_PROXY", "*")
             .env_remove("RUST_LOG")
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())

@@ -7,17 +7,24 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use hyper::header::{ACCEPT, AUTHORIZATION, HeaderValue, LOCATION, RANGE};
+use hyper::header::{ACCEPT, AUTHORIZATION, HeaderValue, RANGE};
 use hyper::{HeaderMap, Method, StatusCode};
 use revoada_content::ImageDigest;
+use revoada_net::outbound_url::WebUrl;
+use revoada_net::web_client::{RedirectRules, WebAnswer, WebClient, WebError, WebRequest};
 
+use super::answer::UpstreamAnswer;
 use super::challenge::UpstreamChallenge;
-use super::connection::{UpstreamAnswer, UpstreamConnector, UpstreamUrl};
 use super::failure::UpstreamError;
 use super::limits::{REDIRECTS_MAX, TOKEN_BYTES_MAX};
 use super::recent::{CallerKey, RecentValues};
 use super::{MirroredRepository, UpstreamCredentials};
 use crate::manifest::MEDIA_TYPES;
+
+const REDIRECTS: RedirectRules = RedirectRules {
+    most: REDIRECTS_MAX,
+    may_leave_tls: false,
+};
 
 /// A part of a repository.
 #[derive(Clone, Copy)]
@@ -40,9 +47,9 @@ pub(super) struct UpstreamRequest<'a> {
 }
 
 impl UpstreamRequest<'_> {
-    fn url(&self) -> UpstreamUrl {
+    fn url(&self) -> WebUrl {
         let MirroredRepository { upstream, path } = self.repository;
-        UpstreamUrl {
+        WebUrl {
             has_tls: upstream.has_tls,
             authority: upstream.authority().to_owned(),
             target: match self.resource {
@@ -77,7 +84,7 @@ pub(super) struct UpstreamHead {
 /// A request and its redirects.
 struct RedirectChain<'a> {
     method: &'a Method,
-    first: &'a UpstreamUrl,
+    first: &'a WebUrl,
     headers: HeaderMap,
     /// It goes only to the origin of `first`.
     authorization: Option<HeaderValue>,
@@ -86,38 +93,37 @@ struct RedirectChain<'a> {
     wait: Duration,
 }
 
-/// The end of a [`RedirectChain`].
-struct ChainEnd {
-    url: UpstreamUrl,
-    /// No redirect has left the origin of the first URL.
-    is_at_origin: bool,
-    answer: UpstreamAnswer,
-}
-
-impl ChainEnd {
-    /// Returns the answer. A refusal of another host says nothing about the caller, and its challenge must not get the
-    /// credentials.
-    fn into_answer(self) -> Result<UpstreamAnswer, UpstreamError> {
-        if !self.is_at_origin && matches!(self.answer.status.as_u16(), 401 | 403) {
-            let reason = format!(
-                "it redirects to {}, which answers {}",
-                self.url.authority, self.answer.status
-            );
-            return Err(UpstreamError::Unusable(reason));
+impl RedirectChain<'_> {
+    fn request(&self) -> WebRequest {
+        WebRequest {
+            method: self.method.clone(),
+            headers: self.headers.clone(),
+            credentials: self
+                .authorization
+                .iter()
+                .map(|value| (AUTHORIZATION, value.clone()))
+                .collect(),
+            allows_loopback: self.allows_loopback,
+            ..WebRequest::get(self.first.clone(), self.wait)
         }
-        Ok(self.answer)
     }
 }
 
 /// The client of one node, for all upstreams.
-#[derive(Default)]
 pub(super) struct UpstreamClient {
-    pub connector: UpstreamConnector,
+    web: WebClient,
     /// The values of `Authorization`, for each repository and caller.
     tokens: RecentValues<HeaderValue>,
 }
 
 impl UpstreamClient {
+    pub fn new(web: WebClient) -> Self {
+        Self {
+            web,
+            tokens: RecentValues::default(),
+        }
+    }
+
     /// Asks if upstream has something, which Docker Hub does not count as a pull.
     pub async fn head(&self, request: UpstreamRequest<'_>) -> Result<UpstreamHead, UpstreamError> {
         if matches!(request.resource, UpstreamResource::Tag(_)) {
@@ -127,7 +133,7 @@ impl UpstreamClient {
         let mut sent = self.send(&Method::HEAD, request).await;
         // Amazon's public registry refuses HEAD for the blobs that it serves (distribution/distribution#4383).
         let is_blob = matches!(request.resource, UpstreamResource::Blob(_));
-        let needs_get = match sent.as_ref().map(|(answer, _)| answer.status) {
+        let needs_get = match sent.as_ref().map(|(answer, _)| answer.status()) {
             Ok(StatusCode::METHOD_NOT_ALLOWED) => true,
             Ok(StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) | Err(UpstreamError::Refused) => is_blob,
             _ => false,
@@ -165,14 +171,14 @@ impl UpstreamClient {
             wait: request.wait,
         };
         let answer = self.fetch(&chain).await?;
-        if answer.status != StatusCode::UNAUTHORIZED {
+        if answer.status() != StatusCode::UNAUTHORIZED {
             return Ok((answer, chain.authorization.is_some()));
         }
         self.tokens.remove(key);
         let authorization = self.log_in(&request, answer).await?;
         chain.authorization = Some(authorization.clone());
         let answer = self.fetch(&chain).await?;
-        if answer.status != StatusCode::UNAUTHORIZED {
+        if answer.status() != StatusCode::UNAUTHORIZED {
             self.tokens.put(key, authorization);
         }
         Ok((answer, true))
@@ -187,18 +193,18 @@ impl UpstreamClient {
         let basic =
             |credentials: &UpstreamCredentials| header_value(format!("Basic {}", STANDARD.encode(credentials.pair())));
         let basic = request.credentials.map(basic).transpose()?;
-        let realm = match UpstreamChallenge::parse(&refusal.headers, &request.repository.path) {
-            Some(UpstreamChallenge::Bearer(realm)) => request.url().join(&realm)?,
+        let realm = match UpstreamChallenge::parse(refusal.headers(), &request.repository.path) {
+            Some(UpstreamChallenge::Bearer(realm)) => request.url().join_keeping_tls(&realm).map_err(WebError::from)?,
             Some(UpstreamChallenge::Basic) => return basic.ok_or(UpstreamError::Refused),
             None => return Err(UpstreamError::Refused),
         };
-        self.token(&realm, basic, refusal.is_local, request.wait).await
+        self.token(&realm, basic, refusal.is_local(), request.wait).await
     }
 
     /// Returns the value of `Authorization` with a token from a token server.
     async fn token(
         &self,
-        realm: &UpstreamUrl,
+        realm: &WebUrl,
         basic: Option<HeaderValue>,
         allows_loopback: bool,
         wait: Duration,
@@ -211,7 +217,8 @@ impl UpstreamClient {
             allows_loopback,
             wait,
         };
-        let answer = successful(self.follow(&chain).await?.into_answer()?).map_err(|error| match error {
+        let answer = UpstreamAnswer::of(self.follow(&chain).await?)?;
+        let answer = successful(answer).map_err(|error| match error {
             UpstreamError::Missing => UpstreamError::NoToken,
             other => other,
         })?;
@@ -232,15 +239,15 @@ impl UpstreamClient {
     /// Follows the redirects of a request. If they lead to another registry that asks for a token, it gets an anonymous one.
     async fn fetch(&self, chain: &RedirectChain<'_>) -> Result<UpstreamAnswer, UpstreamError> {
         let end = self.follow(chain).await?;
-        let is_challenged = !end.is_at_origin && end.answer.status == StatusCode::UNAUTHORIZED;
+        let is_challenged = !end.is_at_origin && end.status == StatusCode::UNAUTHORIZED;
         let repository = repository_of(&end.url).filter(|_| is_challenged);
-        let challenge = repository.and_then(|path| UpstreamChallenge::parse(&end.answer.headers, path));
+        let challenge = repository.and_then(|path| UpstreamChallenge::parse(&end.headers, path));
         let Some(UpstreamChallenge::Bearer(realm)) = challenge else {
-            return end.into_answer();
+            return UpstreamAnswer::of(end);
         };
-        let (realm, is_local) = (end.url.join(&realm)?, end.answer.is_local);
+        let (realm, is_local) = (end.url.join_keeping_tls(&realm).map_err(WebError::from)?, end.is_local);
         let token = match Box::pin(self.token(&realm, None, is_local, chain.wait)).await {
-            Err(UpstreamError::Refused) => return end.into_answer(),
+            Err(UpstreamError::Refused) => return UpstreamAnswer::of(end),
             token => token?,
         };
         let further = RedirectChain {
@@ -252,47 +259,29 @@ impl UpstreamClient {
         };
         let mut last = Box::pin(self.follow(&further)).await?;
         last.is_at_origin = false;
-        last.into_answer()
+        UpstreamAnswer::of(last)
     }
 
-    async fn follow(&self, chain: &RedirectChain<'_>) -> Result<ChainEnd, UpstreamError> {
-        let (mut url, mut allows_loopback) = (chain.first.clone(), chain.allows_loopback);
-        // A host that the request was sent on to cannot lead it back with the credentials.
-        let mut is_at_origin = true;
-        let mut method = chain.method.clone();
-        for _ in 0..=REDIRECTS_MAX {
-            let mut headers = chain.headers.clone();
-            is_at_origin &= url.has_origin_of(chain.first);
-            if let Some(authorization) = chain.authorization.as_ref().filter(|_| is_at_origin) {
-                headers.insert(AUTHORIZATION, authorization.clone());
-            }
-            let sent = self.connector.send(&method, &url, headers, allows_loopback, chain.wait);
-            let answer = Box::pin(sent).await?;
-            allows_loopback = answer.is_local;
-            match answer.header(LOCATION.as_str()) {
-                Some(location) if answer.status.is_redirection() => url = url.join(location)?,
-                // A signature in the URL may be valid only for GET, as those of S3 are.
-                _ if !is_at_origin && method == Method::HEAD && answer.status == StatusCode::FORBIDDEN => {
-                    method = Method::GET
-                }
-                _ => {
-                    return Ok(ChainEnd {
-                        url,
-                        is_at_origin,
-                        answer,
-                    });
-                }
-            }
+    async fn follow(&self, chain: &RedirectChain<'_>) -> Result<WebAnswer, UpstreamError> {
+        let end = self.web.follow(chain.request(), REDIRECTS).await?;
+        if end.is_at_origin || *chain.method != Method::HEAD || end.status != StatusCode::FORBIDDEN {
+            return Ok(end);
         }
-        Err(UpstreamError::Unusable(format!(
-            "it redirects more than {REDIRECTS_MAX} times"
-        )))
+        // A signature in the URL may be valid only for GET, as those of S3 are.
+        let again = WebRequest {
+            headers: chain.headers.clone(),
+            allows_loopback: end.is_local,
+            ..WebRequest::get(end.url, chain.wait)
+        };
+        let mut last = self.web.follow(again, REDIRECTS).await?;
+        last.is_at_origin = false;
+        Ok(last)
     }
 }
 
 /// Returns the repository in the URL of a manifest or a blob.
-fn repository_of(url: &UpstreamUrl) -> Option<&str> {
-    let path = url.target.split('?').next()?.strip_prefix("/v2/")?;
+fn repository_of(url: &WebUrl) -> Option<&str> {
+    let path = url.path().strip_prefix("/v2/")?;
     let (repository, kind) = path.rsplit_once('/')?.0.rsplit_once('/')?;
     matches!(kind, "manifests" | "blobs").then_some(repository)
 }
@@ -314,12 +303,12 @@ fn header_value(text: String) -> Result<HeaderValue, UpstreamError> {
 }
 
 fn successful(answer: UpstreamAnswer) -> Result<UpstreamAnswer, UpstreamError> {
-    match answer.status.as_u16() {
+    match answer.status().as_u16() {
         200 | 206 => Ok(answer),
         401 | 403 => Err(UpstreamError::Refused),
         404 => Err(UpstreamError::Missing),
         429 => Err(UpstreamError::Limited),
-        408 | 500.. => Err(UpstreamError::Down(format!("it answers {}", answer.status))),
-        _ => Err(UpstreamError::Unusable(format!("it answers {}", answer.status))),
+        408 | 500.. => Err(UpstreamError::Down(format!("it answers {}", answer.status()))),
+        _ => Err(UpstreamError::Unusable(format!("it answers {}", answer.status()))),
     }
 }

@@ -17,9 +17,9 @@ use tokio::time::timeout;
 
 use super::MirrorPull;
 use super::access::UpstreamAudience;
+use super::answer::UpstreamAnswer;
 use super::claim::DownloadClaim;
 use super::client::{UpstreamRequest, UpstreamResource};
-use super::connection::UpstreamAnswer;
 use super::failure::UpstreamError;
 use super::limits::{CLAIMED_BYTES_MIN, CLIENT_STALL_MAX, COMMIT_WAIT_MAX, LONG_WAIT, RESUME_PAUSE, RESUMES_MAX};
 use crate::RegistryError;
@@ -261,7 +261,7 @@ impl ResumingBody {
     async fn resume(&mut self) -> Result<Option<Bytes>, UpstreamError> {
         self.answer = get(&self.pull, self.wanted, self.offset).await?;
         self.position = 0;
-        if self.answer.status == StatusCode::PARTIAL_CONTENT {
+        if self.answer.status() == StatusCode::PARTIAL_CONTENT {
             let range = self.answer.header(CONTENT_RANGE.as_str());
             let start = range.and_then(|range| range.strip_prefix("bytes ")?.split('-').next()?.parse().ok());
             let wrong = || UpstreamError::Unusable("it returned a different range than requested".to_owned());

@@ -6,6 +6,8 @@
 use std::error::Error;
 
 use revoada_core::error::ErrorChain;
+use revoada_net::outbound_url::LocationError;
+use revoada_net::web_client::WebError;
 
 use super::MirrorPull;
 use super::client::UpstreamResource;
@@ -43,6 +45,40 @@ impl UpstreamError {
     /// Returns true if the cluster may answer in upstream's place.
     pub fn is_outage(&self) -> bool {
         matches!(self, Self::Down(_) | Self::Limited)
+    }
+}
+
+impl From<WebError> for UpstreamError {
+    fn from(error: WebError) -> Self {
+        let unusable = |remedy: &str| Self::Unusable(format!("{}{remedy}", ErrorChain(&error)));
+        match &error {
+            WebError::Handshake { server, .. } => match error.tls_cause() {
+                None | Some(rustls::Error::AlertReceived(rustls::AlertDescription::InternalError)) => {
+                    Self::down(&error)
+                }
+                Some(rustls::Error::InvalidMessage(_)) => Self::Unusable(format!(
+                    "{server} does not speak TLS; if that is intended, declare it as http://{server}"
+                )),
+                Some(_) => unusable(
+                    "; for a private CA, add it to the machine's CAs or to SSL_CERT_FILE, and restart the node",
+                ),
+            },
+            // A proxy answers so if it cannot reach upstream.
+            WebError::ProxyRefused { status, .. } if status.is_server_error() => Self::down(&error),
+            WebError::Connect { .. }
+            | WebError::Unchecked { .. }
+            | WebError::ProxyUnreachable { .. }
+            | WebError::Broken(_)
+            | WebError::Silent(_) => Self::down(&error),
+            WebError::Authorities(_) => unusable(" in SSL_CERT_FILE"),
+            WebError::Location(LocationError::LeavesTls { .. }) => unusable("; correct its external URL"),
+            WebError::Url(_)
+            | WebError::Forbidden { .. }
+            | WebError::InvalidProxy(_)
+            | WebError::ProxyRefused { .. }
+            | WebError::Location(_)
+            | WebError::TooManyRedirects(_) => unusable(""),
+        }
     }
 }
 
@@ -113,5 +149,29 @@ impl MirrorPull {
             "{registry} is down ({error}); until it is back, {title} needs credentials that it has accepted before"
         );
         RegistryError::new(RegistryCode::Unauthorized, message)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use hyper::StatusCode;
+
+    use super::*;
+
+    #[test]
+    fn a_proxy_that_cannot_reach_upstream_is_an_outage_and_one_that_refuses_is_not() {
+        for (status, is_outage) in [
+            (StatusCode::BAD_GATEWAY, true),
+            (StatusCode::FORBIDDEN, false),
+            (StatusCode::PROXY_AUTHENTICATION_REQUIRED, false),
+        ] {
+            let error = UpstreamError::from(WebError::ProxyRefused {
+                proxy: "proxy.test:3128".to_owned(),
+                server: "hub.test".to_owned(),
+                status,
+            });
+            assert_eq!(error.is_outage(), is_outage, "{error}");
+            assert_ne!(error, UpstreamError::Refused, "it says nothing about the caller");
+        }
     }
 }

@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-/// The longest time for the name lookup, the connection and its TLS handshake.
-pub const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
 /// The longest wait for one answer of upstream if the cluster could answer in its place.
 pub const SHORT_WAIT: Duration = Duration::from_secs(5);
 /// The longest wait for any other answer, and for the next bytes of a blob.

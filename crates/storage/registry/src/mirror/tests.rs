@@ -15,6 +15,9 @@ use futures::TryStreamExt as _;
 use revoada_content::{BlobStream, ContentService, ImageDigest, ImageReference};
 use revoada_core::declaration::ContentStrategy;
 use revoada_core::keyspace::{KeyspaceOperation, KeyspaceOutcome, KeyspaceView, Revision};
+use revoada_net::proxy_settings::ProxySettings;
+use revoada_net::tls::ServerTrust;
+use revoada_net::web_client::WebClient;
 use revoada_store::{Consistency, Keyspace, KeyspaceError, MemoryKeyspace};
 use tempfile::TempDir;
 use test_machines::until;
@@ -108,7 +111,7 @@ impl TestMirror {
         let content = content.await.unwrap();
         let now_ms = Arc::<AtomicU64>::default();
         Self {
-            mirror: mirror_of(&content, &now_ms),
+            mirror: mirror_of(&content, &now_ms, ServerTrust::System),
             repository: MirroredRepository {
                 upstream,
                 path: "team/app".to_owned(),
@@ -123,7 +126,7 @@ impl TestMirror {
     /// Returns the mirror of another node, which shares only the cluster's content.
     fn other_node(&self) -> Self {
         Self {
-            mirror: mirror_of(&self.content, &self.now_ms),
+            mirror: mirror_of(&self.content, &self.now_ms, ServerTrust::System),
             repository: self.repository.clone(),
             content: self.content.clone(),
             keyspace: self.keyspace.clone(),
@@ -205,9 +208,9 @@ impl TestMirror {
     }
 }
 
-fn mirror_of(content: &ContentService, now_ms: &Arc<AtomicU64>) -> RegistryMirror {
-    let now_ms = now_ms.clone();
-    RegistryMirror::new(content.clone(), Arc::new(move || now_ms.load(Ordering::Relaxed)))
+fn mirror_of(content: &ContentService, now_ms: &Arc<AtomicU64>, trust: ServerTrust) -> RegistryMirror {
+    let (now_ms, web) = (now_ms.clone(), WebClient::new(ProxySettings::default(), trust));
+    RegistryMirror::new(content.clone(), Arc::new(move || now_ms.load(Ordering::Relaxed)), web)
 }
 
 fn credentials(caller: TestCaller) -> Option<UpstreamCredentials> {

@@ -15,6 +15,7 @@ use bytes::Bytes;
 use http_body_util::BodyExt as _;
 use revoada_content::{ContentService, ImageDigest, NeededImage};
 use revoada_core::declaration::ContentStrategy;
+use revoada_net::proxy_settings::ProxySettings;
 use revoada_store::MemoryKeyspace;
 use revoada_store::access::AccessControl;
 use revoada_store::access::testing::{OPERATOR_TOKEN, TestNode};
@@ -116,6 +117,7 @@ impl TestRegistry {
             content: content.clone(),
             access: access.clone(),
             audit: AuditTrail::new(log.clone(), &access),
+            proxies: ProxySettings::default(),
         });
         Self {
             registry,

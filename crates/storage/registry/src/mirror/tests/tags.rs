@@ -1,6 +1,6 @@
 //! Tags, manifests, outages and TLS.
 
-use revoada_net::tls::{self, ClientTls, ServerTls, ServerTrust, TlsRules};
+use revoada_net::tls::{self, ServerTls, TlsRules};
 
 use super::upstream::MockFault;
 use super::*;
@@ -118,14 +118,12 @@ async fn a_manifest_is_accepted_only_with_its_digest() {
 async fn a_certificate_that_is_not_trusted_is_no_outage() {
     let folder = tempfile::tempdir().unwrap();
     let certificate = |name: &str| tls::self_signed(&folder.path().join(name), vec!["127.0.0.1".into()], 1).unwrap();
-    let trust = |mirror: &TestMirror, name: &str| {
-        let settings = ClientTls {
-            shown: None,
-            trust: ServerTrust::Roots(certificate(name).cert),
-            rules: TlsRules::default(),
-        };
-        let connector = &mirror.mirror.node.client.connector;
-        connector.tls.set(settings.config(&[]).unwrap()).unwrap();
+    let trust = |mirror: &mut TestMirror, name: &str| {
+        mirror.mirror = mirror_of(
+            &mirror.content,
+            &mirror.now_ms,
+            ServerTrust::Roots(certificate(name).cert),
+        );
     };
     let server = ServerTls {
         shown: certificate("upstream"),
@@ -135,18 +133,18 @@ async fn a_certificate_that_is_not_trusted_is_no_outage() {
     };
     let upstream = MockUpstream::start(MockLogin::Token, Some(server.config(&[]).unwrap().into())).await;
     let image = upstream.push("1", 1, 1 << 20);
-    let mirror = TestMirror::of(&upstream.address.to_string()).await;
-    trust(&mirror, "upstream");
+    let mut mirror = TestMirror::of(&upstream.address.to_string()).await;
+    trust(&mut mirror, "upstream");
     mirror.pull(&image, NOBODY).await;
 
-    let other = mirror.other_node();
-    trust(&other, "another");
+    let mut other = mirror.other_node();
+    trust(&mut other, "another");
     let error = other.manifest(ImageReference::Tag("1".to_owned()), NOBODY).await;
     assert!(error.unwrap_err().message.contains("SSL_CERT_FILE"));
 
     let plain = MockUpstream::start(MockLogin::Basic, None).await;
-    let mirror = TestMirror::of(&plain.address.to_string()).await;
-    trust(&mirror, "upstream");
+    let mut mirror = TestMirror::of(&plain.address.to_string()).await;
+    trust(&mut mirror, "upstream");
     let error = mirror.manifest(ImageReference::Tag("1".to_owned()), NOBODY).await;
     assert!(error.unwrap_err().message.contains("declare it as http://"));
 }

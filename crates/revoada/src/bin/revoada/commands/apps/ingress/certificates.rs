@@ -8,6 +8,7 @@ use clap::Args;
 use revoada_certificates::{CertificateSettings, ExternalAccount, terms_of_service};
 use revoada_core::error::ErrorKind;
 use revoada_ingress::IngressStatus;
+use revoada_net::proxy_settings::ProxySettings;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
@@ -93,7 +94,7 @@ impl CertificateFlags {
 /// Returns the line that tells an administrator which terms the cluster will accept; none without a CA.
 pub async fn terms_notice(settings: &CertificateSettings) -> Option<String> {
     let directory = settings.directory()?;
-    let terms = match terms_of_service(settings).await {
+    let terms = match terms_of_service(settings, ProxySettings::from_environment()).await {
         Ok(Some(terms)) => format!("Enabling the ingress accepts its terms: {terms}"),
         Ok(None) => "It names no terms.".to_owned(),
         // The nodes may reach a CA that this machine does not.

@@ -10,7 +10,9 @@ use revoada_kubernetes_release::{
     PartVersion, PartVersions, ReleaseArchitecture, ReleaseDownloader, ReleasePart, is_image_name, read_folder,
     versions_to_download,
 };
+use revoada_net::proxy_settings::ProxySettings;
 use revoada_net::tls::ServerTrust;
+use revoada_net::web_client::WebClient;
 use tempfile::TempDir;
 
 use crate::commands::resources::content::progress_bar;
@@ -84,7 +86,8 @@ impl SiteArguments {
             kubernetes: self.kubernetes_site.clone(),
             github: self.github_site.clone(),
         };
-        let downloader = ReleaseDownloader::open(sites, ServerTrust::System).map_err(failed)?;
+        let client = WebClient::new(ProxySettings::from_environment(), ServerTrust::System);
+        let downloader = ReleaseDownloader::new(sites, client);
         let mut shown: Option<(String, ProgressBar)> = None;
         let mut show = |progress: DownloadProgress<'_>| {
             shown.take_if(|(name, _)| name != progress.name);
