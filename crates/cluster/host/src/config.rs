@@ -183,8 +183,8 @@ impl NodeConfig {
             path: path.to_owned(),
             what,
         };
-        let text = std::str::from_utf8(&bytes).map_err(|error| invalid(format!("it is not UTF-8: {error}")))?;
-        let config: Self = serde_saphyr::from_str(text)
+        let text = revoada_core::resource::decode_text(&bytes).map_err(|error| invalid(error.to_string()))?;
+        let config: Self = serde_saphyr::from_str(&text)
             .map_err(|error| invalid(error.to_string().trim_start_matches("error: ").to_owned()))?;
         Ok(config.relative_to(path.parent().unwrap_or(Path::new(""))))
     }

@@ -117,7 +117,7 @@ fn read_job_file(text: &str, variables: &JobFileVariables) -> Result<Value, Stri
     })
 }
 
-/// Returns a text within the limits, without the marks of Windows' editors.
+/// Returns a text within the limits, without the marks of Windows' editors, which one from Nomad's API still has.
 fn normalized(text: &str) -> Result<String, String> {
     if text.len() > JOB_BYTES_MAX {
         return Err(format!("the text is longer than {JOB_BYTES_MAX} bytes"));

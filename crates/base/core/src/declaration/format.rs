@@ -30,6 +30,7 @@ use super::file::DeclarationFile;
 use super::tree::{DocumentTree, quoted};
 use crate::error::ErrorKind;
 use crate::limits::{DECLARATION_BYTES_MAX, DOCUMENT_DEPTH_MAX};
+use crate::resource::{TextError, decode_text};
 
 /// The stack on which HCL is parsed. The parser is recursive, and without optimization its deepest nesting needs more than
 /// the 2 MiB of a caller's thread. Only the pages that it touches take memory.
@@ -82,13 +83,8 @@ pub enum DeclarationSyntaxError {
         bytes: usize,
     },
     /// It is not text.
-    #[error("it is not UTF-8 at byte {at}")]
-    NotUtf8 {
-        /// The offset of the first invalid byte.
-        at: usize,
-        /// The encoding error.
-        source: std::str::Utf8Error,
-    },
+    #[error(transparent)]
+    NotText(#[from] TextError),
     /// The parser of the format refused it: the source has the place and the reason.
     #[error("it is not valid {format}")]
     Malformed {
@@ -137,10 +133,8 @@ pub(super) fn documents(
     if bytes.len() > DECLARATION_BYTES_MAX {
         return Err(DeclarationSyntaxError::TooLarge { bytes: bytes.len() });
     }
-    let text = std::str::from_utf8(bytes).map_err(|source| DeclarationSyntaxError::NotUtf8 {
-        at: source.valid_up_to(),
-        source,
-    })?;
+    let decoded = decode_text(bytes)?;
+    let text = &*decoded;
     let single = |tree| vec![tree];
     match format {
         Some(DeclarationFormat::Json) => json(text).map(single),

@@ -12,7 +12,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use serde_json::Value;
 
-use super::encoding::{decode_text, with_yaml_line_ends};
+use super::encoding::{TextError, decode_text, with_yaml_line_ends};
 use super::format::hcl::HclResource;
 use super::format::json::ParsedPrefix;
 use super::format::yaml::ComparedYaml;
@@ -61,18 +61,26 @@ pub fn parse_documents_up_to(
     format: Option<ResourceFormat>,
     source_name: &str,
 ) -> Result<Vec<Resource>, ManifestError> {
-    let decoded = match bytes.starts_with(native::MAGIC) {
-        true => Cow::Borrowed(bytes),
-        false => decode_input(bytes, format),
+    let is_native = format.map_or(bytes.starts_with(native::MAGIC), |format| {
+        format == ResourceFormat::Native
+    });
+    let text = match is_native {
+        true => None,
+        false => Some(decode_input(bytes, format, source_name)?),
     };
-    let bytes = &*decoded;
+    let bytes = text.as_deref().map_or(bytes, str::as_bytes);
     let input = ManifestInput {
         bytes,
         source_name,
         resources_max,
         budget,
     };
-    let documents = input.find(format)?;
+    let documents = match (text.as_deref(), format) {
+        (None, _) => input.envelopes(),
+        (Some(text), Some(ResourceFormat::Hcl)) => input.blocks(text),
+        (Some(text), None) if looks_like_hcl(text) => input.blocks(text),
+        (Some(text), _) => input.marked(text, format),
+    }?;
     if documents.is_empty() {
         return Err(unplaced(source_name, ManifestRefusal::Empty));
     }
@@ -106,13 +114,21 @@ pub fn parse_documents_up_to(
 }
 
 /// Decodes a text, and gives each line of YAML or JSON an end with a line feed. In HCL a lone carriage return may be content.
-fn decode_input(bytes: &[u8], format: Option<ResourceFormat>) -> Cow<'_, [u8]> {
-    let text = decode_text(bytes);
-    let keeps_lines = match format {
-        Some(format) => matches!(format, ResourceFormat::Hcl | ResourceFormat::Native),
-        None => std::str::from_utf8(&text).is_ok_and(looks_like_hcl),
-    };
-    if keeps_lines { text } else { with_yaml_line_ends(text) }
+fn decode_input<'a>(
+    bytes: &'a [u8],
+    format: Option<ResourceFormat>,
+    source_name: &str,
+) -> Result<Cow<'a, str>, ManifestError> {
+    let text = decode_text(bytes).map_err(|error| match error {
+        TextError::UnmarkedUtf16 => unplaced(source_name, ManifestRefusal::UnmarkedUtf16),
+        TextError::InvalidBytes(position) => {
+            let mut refused = unplaced(source_name, ManifestRefusal::NotUtf8);
+            refused.place.position = Some(position);
+            refused
+        }
+    })?;
+    let is_hcl = format.map_or_else(|| looks_like_hcl(&text), |format| format == ResourceFormat::Hcl);
+    Ok(if is_hcl { text } else { with_yaml_line_ends(text) })
 }
 
 /// Parses a single document that is input.
@@ -121,9 +137,9 @@ pub(super) fn parse_one(document: Bytes, format: ResourceFormat) -> Result<Resou
         let Resource { content, document, .. } = parse_stored(document, format)?;
         return fitted(content, format, document).map_err(|refusal| unplaced(UNNAMED, refusal));
     }
-    let document = match decode_input(&document, Some(format)) {
-        Cow::Borrowed(_) => document,
-        Cow::Owned(decoded) => decoded.into(),
+    let document = match decode_input(&document, Some(format), UNNAMED)? {
+        Cow::Borrowed(text) => document.slice_ref(text.as_bytes()),
+        Cow::Owned(text) => Bytes::from(text),
     };
     let (content, differences) =
         read_one(&document, format, YamlRules::Kubectl).map_err(|fault| unnamed(&document, format, fault))?;
@@ -172,7 +188,8 @@ fn read_one(
     if format == ResourceFormat::Native {
         return native::read(document).map(|content| (content, None));
     }
-    let text = utf8(document)?;
+    let text = std::str::from_utf8(document).map_err(|error| ManifestRefusal::NotUtf8.at(error.valid_up_to()))?;
+    // A stored document is not decoded again, and may begin with a mark.
     let trimmed = text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text);
     let moved = |fault: ManifestFault| fault.moved_by(text.len() - trimmed.len());
     let content = match format {
@@ -197,10 +214,6 @@ fn read_one(
         }
     };
     content.map(|content| (content, None))
-}
-
-fn utf8(bytes: &[u8]) -> Result<&str, ManifestFault> {
-    std::str::from_utf8(bytes).map_err(|error| ManifestRefusal::NotUtf8.at(error.valid_up_to()))
 }
 
 /// Builds a resource whose document is rendered from its content.
@@ -316,20 +329,6 @@ impl<'a> ManifestInput<'a> {
         }
     }
 
-    fn find(&self, format: Option<ResourceFormat>) -> Result<Vec<FoundDocument>, ManifestError> {
-        if format == Some(ResourceFormat::Native) || format.is_none() && self.bytes.starts_with(native::MAGIC) {
-            return self.envelopes();
-        }
-        let text = utf8(self.bytes).map_err(|fault| self.error(fault, 0, None, None))?;
-        let trimmed = text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text);
-        let base = text.len() - trimmed.len();
-        match format {
-            Some(ResourceFormat::Hcl) => self.blocks(trimmed, base),
-            None if looks_like_hcl(trimmed) => self.blocks(trimmed, base),
-            _ => self.marked(trimmed, base, format),
-        }
-    }
-
     fn envelopes(&self) -> Result<Vec<FoundDocument>, ManifestError> {
         let mut found = Vec::new();
         let mut at = 0;
@@ -377,9 +376,9 @@ impl<'a> ManifestInput<'a> {
         Ok(found)
     }
 
-    fn blocks(&self, text: &str, base: usize) -> Result<Vec<FoundDocument>, ManifestError> {
+    fn blocks(&self, text: &str) -> Result<Vec<FoundDocument>, ManifestError> {
         let resources = hcl::read(text, self.resources_max, || self.meter());
-        let resources = resources.map_err(|fault| self.error(fault.moved_by(base), base, None, None))?;
+        let resources = resources.map_err(|fault| self.error(fault, 0, None, None))?;
         let several = resources.len() > 1;
         let found = resources
             .into_iter()
@@ -388,27 +387,22 @@ impl<'a> ManifestInput<'a> {
                 content,
                 differences: None,
                 format: ResourceFormat::Hcl,
-                range: base + range.start..base + range.end,
+                range,
                 number: several.then_some(index + 1),
             });
         Ok(found.collect())
     }
 
     /// Finds YAML and JSON documents between markers.
-    fn marked(
-        &self,
-        text: &str,
-        base: usize,
-        format: Option<ResourceFormat>,
-    ) -> Result<Vec<FoundDocument>, ManifestError> {
+    fn marked(&self, text: &str, format: Option<ResourceFormat>) -> Result<Vec<FoundDocument>, ManifestError> {
         let mut found = Vec::new();
         let parts = cut(text, self.resources_max).map_err(|at| {
             let refusal = self.too_many();
-            self.error(refusal.into(), base + at, None, None)
+            self.error(refusal.into(), at, None, None)
         })?;
         let several = parts.len() > 1;
         for part in parts {
-            let start = base + part.start;
+            let start = part.start;
             let chunk = &text[part];
             let number = found.len() + 1;
             let at_number = |number: usize| (several || number > 1).then_some(number);

@@ -1,98 +1,88 @@
-//! Encodings and line ends in which editors and shells of other systems save text.
+//! The one way from the bytes of a user's file to its text.
 //!
-//! PowerShell writes UTF-16 with a byte-order mark, and joining files leaves marks within the text. Only input is
-//! converted; a document is stored as the result. Rejected: recognizing encodings without a mark, which is guessing.
+//! A file is UTF-8, or UTF-16 with a byte order mark, as PowerShell writes it. Only input is decoded: a document is stored as
+//! the result, and files that are mounted, passwords and secrets keep their bytes. Rejected: recognizing encodings without a
+//! mark, which is guessing.
 
 use std::borrow::Cow;
 
-use memchr::{memchr, memchr_iter};
+use memchr::memchr_iter;
 
-const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
+use super::refusal::TextPosition;
 
-/// Returns a text as UTF-8 with line breaks that have a line feed, and without byte-order marks at the beginning of
-/// lines. Bytes in another encoding are returned as they are.
-pub fn decode_text(bytes: &[u8]) -> Cow<'_, [u8]> {
-    let mut text = match bytes {
-        [0xFF, 0xFE, rest @ ..] => utf_16(rest, u16::from_le_bytes),
-        [0xFE, 0xFF, rest @ ..] => utf_16(rest, u16::from_be_bytes),
-        _ => None,
-    }
-    .map_or(Cow::Borrowed(bytes), Cow::Owned);
-    if let Some(rest) = text.strip_prefix(BYTE_ORDER_MARK) {
-        text = Cow::Owned(rest.to_vec());
-    }
-    if memchr(b'\r', &text).is_some() && memchr(b'\n', &text).is_none() {
-        for byte in text.to_mut() {
-            if *byte == b'\r' {
-                *byte = b'\n';
-            }
+/// The bytes of a file are no text.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum TextError {
+    /// Some bytes are not valid in its encoding.
+    #[error("it is not UTF-8 at line {}, column {}; save it as UTF-8", .0.line, .0.column)]
+    InvalidBytes(TextPosition),
+    /// Its first character has the zero byte of UTF-16.
+    #[error("it is UTF-16 without a byte order mark; save it as UTF-8")]
+    UnmarkedUtf16,
+}
+
+/// The text of a file that may have invalid bytes where they do not matter, as in a comment.
+#[derive(Debug)]
+pub struct LossyText<'a> {
+    /// The text, with U+FFFD for invalid bytes.
+    pub text: Cow<'a, str>,
+    has_invalid_bytes: bool,
+}
+
+impl<'a> LossyText<'a> {
+    /// Decodes a file as [`decode_text`] does. The caller refuses each value that [`Self::is_damaged`].
+    ///
+    /// # Errors
+    /// [`TextError::UnmarkedUtf16`].
+    pub fn decode(bytes: &'a [u8]) -> Result<Self, TextError> {
+        // That is valid UTF-8, whose every second character a parser would complain about.
+        if matches!(bytes, [0, 1..=0xff, ..] | [1..=0xff, 0, ..]) {
+            return Err(TextError::UnmarkedUtf16);
         }
+        let (text, _, has_invalid_bytes) = encoding_rs::UTF_8.decode(bytes);
+        Ok(Self {
+            text: with_plain_lines(text),
+            has_invalid_bytes,
+        })
     }
-    if memchr(BYTE_ORDER_MARK[0], &text).is_none() {
-        return text;
+
+    /// Returns true if a part of the text may have had invalid bytes.
+    pub fn is_damaged(&self, part: &str) -> bool {
+        self.has_invalid_bytes && part.contains(char::REPLACEMENT_CHARACTER)
     }
-    let marked = [b"\n", BYTE_ORDER_MARK].concat();
-    if text.windows(marked.len()).any(|window| window == marked) {
-        let mut rest = &text[..];
-        let mut plain = Vec::with_capacity(text.len());
-        while let Some(at) = rest.windows(marked.len()).position(|window| window == marked) {
-            plain.extend_from_slice(&rest[..=at]);
-            rest = &rest[at + marked.len()..];
-        }
-        plain.extend_from_slice(rest);
-        text = Cow::Owned(plain);
+}
+
+/// Returns the text of a file. Its line breaks have a line feed, and no line begins with a byte order mark.
+///
+/// # Errors
+/// [`TextError`].
+pub fn decode_text(bytes: &[u8]) -> Result<Cow<'_, str>, TextError> {
+    let lossy = LossyText::decode(bytes)?;
+    if lossy.has_invalid_bytes {
+        let first = lossy.text.find(char::REPLACEMENT_CHARACTER).unwrap_or_default();
+        return Err(TextError::InvalidBytes(TextPosition::of(lossy.text.as_bytes(), first)));
+    }
+    Ok(lossy.text)
+}
+
+/// Gives a text without line feeds one for each carriage return, and removes the marks that joining files has left.
+fn with_plain_lines(mut text: Cow<'_, str>) -> Cow<'_, str> {
+    if text.contains('\r') && !text.contains('\n') {
+        text = Cow::Owned(text.replace('\r', "\n"));
+    }
+    if text.starts_with('\u{feff}') || text.contains("\n\u{feff}") {
+        text = Cow::Owned(text.trim_start_matches('\u{feff}').replace("\n\u{feff}", "\n"));
     }
     text
 }
 
 /// Replaces each carriage return that no line feed follows. In YAML it ends a line (YAML 1.2 §5.4), whatever the other lines
 /// end with, and in JSON it is white space.
-pub(super) fn with_yaml_line_ends(mut text: Cow<'_, [u8]>) -> Cow<'_, [u8]> {
-    let is_lone = |text: &[u8], at: usize| text[at] == b'\r' && text.get(at + 1) != Some(&b'\n');
-    if memchr_iter(b'\r', &text).any(|at| is_lone(&text, at)) {
-        let bytes = text.to_mut();
-        for at in 0..bytes.len() {
-            if is_lone(bytes, at) {
-                bytes[at] = b'\n';
-            }
-        }
+pub(super) fn with_yaml_line_ends(text: Cow<'_, str>) -> Cow<'_, str> {
+    let bytes = text.as_bytes();
+    if memchr_iter(b'\r', bytes).all(|at| bytes.get(at + 1) == Some(&b'\n')) {
+        return text;
     }
-    text
-}
-
-fn utf_16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Option<Vec<u8>> {
-    let (pairs, odd) = bytes.as_chunks::<2>();
-    let units = pairs.iter().map(|pair| unit(*pair));
-    let text: Result<String, _> = char::decode_utf16(units).collect();
-    text.ok().filter(|_| odd.is_empty()).map(String::into_bytes)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_supported_encoding_decodes_to_the_same_text() {
-        let plain = "kind: A\n---\nkind: Ä😀\n";
-        let utf_16 = |big: bool| {
-            let units = "\u{feff}".encode_utf16().chain(plain.encode_utf16());
-            units
-                .flat_map(|unit| if big { unit.to_be_bytes() } else { unit.to_le_bytes() })
-                .collect::<Vec<u8>>()
-        };
-        for encoded in [
-            plain.as_bytes().to_vec(),
-            utf_16(false),
-            utf_16(true),
-            plain.replace('\n', "\r").into_bytes(),
-            format!("\u{feff}{plain}").into_bytes(),
-            plain.replace("---\n", "\u{feff}---\n\u{feff}").into_bytes(),
-        ] {
-            assert_eq!(String::from_utf8_lossy(&decode_text(&encoded)), plain);
-        }
-        // Half a character, and a text with both ends of lines.
-        for kept in [&b"\xff\xfea"[..], b"\xff\xfe\x00\xd8", b"a\r\nb\rc"] {
-            assert_eq!(decode_text(kept), kept);
-        }
-    }
+    let lines: Vec<String> = text.split("\r\n").map(|line| line.replace('\r', "\n")).collect();
+    Cow::Owned(lines.join("\r\n"))
 }

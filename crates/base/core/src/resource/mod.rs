@@ -31,7 +31,7 @@ use serde_json::{Value, json};
 
 pub use content::content_digest;
 pub use document::{parse_documents, parse_documents_up_to};
-pub use encoding::decode_text;
+pub use encoding::{LossyText, TextError, decode_text};
 pub use format::hcl_outline::{HclBlock, hcl_blocks};
 pub use meter::ContentBudget;
 pub use reference::{RESOURCE_PREFIX, ResourceRef, key, key_prefix, parse_key};

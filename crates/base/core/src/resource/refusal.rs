@@ -89,6 +89,9 @@ pub enum ManifestRefusal {
     /// The document has a text format and is not UTF-8.
     #[error("the document is not UTF-8; save it as UTF-8")]
     NotUtf8,
+    /// The document is UTF-16 without a byte order mark.
+    #[error("the document is UTF-16 without a byte order mark; save it as UTF-8")]
+    UnmarkedUtf16,
     /// The input has no document.
     #[error("there is no document in it; give at least one with a kind and a metadata.name")]
     Empty,
@@ -241,6 +244,7 @@ impl ManifestRefusal {
             | Self::AliasBomb
             | Self::NumberTooLong => ErrorKind::Exhausted,
             Self::NotUtf8
+            | Self::UnmarkedUtf16
             | Self::Empty
             | Self::SeveralDocuments
             | Self::AliasCycle

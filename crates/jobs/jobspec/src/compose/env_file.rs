@@ -2,9 +2,7 @@
 //!
 //! An error names the line and never its text, which may be a secret.
 
-use std::borrow::Cow;
-
-use revoada_core::resource::decode_text;
+use revoada_core::resource::LossyText;
 use revoada_scheduler::StringMap;
 
 use super::fields::ComposeReport;
@@ -45,10 +43,9 @@ impl EnvFile<'_> {
 
     /// Adds the lines of the file to `into`. Values may use the variables of `outer`, and earlier ones.
     pub fn parse(self, bytes: &[u8], format: EnvFormat, outer: &StringMap, into: &mut StringMap) -> Result<(), String> {
-        let decoded = decode_text(bytes);
         // Comments may be in any encoding.
-        let text = String::from_utf8_lossy(&decoded);
-        let is_damaged = |part: &str| matches!(text, Cow::Owned(_)) && part.contains(char::REPLACEMENT_CHARACTER);
+        let decoded = LossyText::decode(bytes).map_err(|error| error.to_string())?;
+        let (text, is_damaged) = (&*decoded.text, |part: &str| decoded.is_damaged(part));
         let (mut rest, mut spent) = (text.trim_start(), 0);
         let (mut counted, mut number) = (0, 1);
         while !rest.is_empty() {

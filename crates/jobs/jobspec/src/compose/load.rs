@@ -233,9 +233,8 @@ impl<'a> ProjectLoader<'a> {
         }
         let bytes = read_file(self.files, path)?.ok_or_else(|| format!("{path} does not exist"))?;
         self.spend(bytes.len())?;
-        let decoded = decode_text(&bytes);
-        let text = std::str::from_utf8(&decoded).map_err(|_| format!("{path} is not UTF-8"))?;
-        let source = Rc::new(ComposeSource::parse(path, text).map_err(|invalid| invalid.problems.concat())?);
+        let text = decode_text(&bytes).map_err(|error| format!("cannot read {path}: {error}"))?;
+        let source = Rc::new(ComposeSource::parse(path, &text).map_err(|invalid| invalid.problems.concat())?);
         self.parsed.insert(path.to_owned(), Rc::clone(&source));
         Ok(source)
     }

@@ -1,3 +1,4 @@
+mod encodings;
 mod loading;
 mod mounts;
 mod networks;

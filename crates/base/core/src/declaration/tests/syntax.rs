@@ -110,7 +110,10 @@ fn an_unparsable_document_is_a_syntax_error() {
         assert!(refusal.starts_with("it is not valid HCL: "), "{open}: {refusal}");
     }
     let latin = refused(b"name: caf\xe9", Yaml);
-    assert!(latin.starts_with("it is not UTF-8 at byte 9"), "{latin}");
+    assert!(latin.starts_with("it is not UTF-8 at line 1, column 10"), "{latin}");
+    let wide = refused(b"{\0}\0", Json);
+    assert!(wide.starts_with("it is UTF-16 without a byte order mark"), "{wide}");
+    assert!(check(b"\xff\xfe{\0}\0", Some(Json)).is_ok());
     let large = refused(&vec![b' '; DECLARATION_BYTES_MAX + 1], Json);
     assert!(large.contains("more than the 1048576"), "{large}");
 }

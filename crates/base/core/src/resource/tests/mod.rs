@@ -1,6 +1,7 @@
 //! Tests of all formats: properties, tables of values that are preserved, tables of input that is refused.
 
 mod conversions;
+mod encodings;
 mod properties;
 mod refusals;
 mod storage;

@@ -6,6 +6,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
+use revoada_core::resource::{LossyText, TextError};
 use sha2::{Digest as _, Sha256};
 
 use crate::limits::{SSH_COMMENT_CHARS_MAX, SSH_RSA_BITS_MAX, SSH_RSA_BITS_MIN};
@@ -25,6 +26,9 @@ pub struct AuthorizedKey {
 /// The reason why a text is no usable public key.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AuthorizedKeyError {
+    /// The file is no text.
+    #[error(transparent)]
+    NotText(#[from] TextError),
     /// The text holds a private key.
     #[error("this is a private key, which nobody else may have: use its .pub file, or `ssh-keygen -y -f FILE`")]
     Private,
@@ -60,9 +64,10 @@ pub enum AuthorizedKeyError {
 }
 
 impl AuthorizedKey {
-    /// Reads all keys of a file in UTF-8 or UTF-16. There is at least one.
+    /// Reads all keys of a file. There is at least one.
     pub fn parse_file(bytes: &[u8]) -> Result<Vec<Self>, AuthorizedKeyError> {
-        let text = decode_text(bytes).replace("\r\n", "\n");
+        // Comments may be in any encoding. Invalid bytes in a key are no base64.
+        let text = LossyText::decode(bytes)?.text.replace("\r\n", "\n");
         // Files that were joined by `cat` have a byte order mark each.
         let lines = || {
             let lines = text.split(['\n', '\r']);
@@ -180,17 +185,6 @@ pub(super) fn fingerprint(encoded: &str) -> String {
     format!("SHA256:{}", STANDARD_NO_PAD.encode(Sha256::digest(blob)))
 }
 
-/// Decodes UTF-16, which PowerShell writes, by its byte order mark or its first character; and anything else as UTF-8.
-fn decode_text(bytes: &[u8]) -> String {
-    let unit = match bytes {
-        [0xff, 0xfe, ..] | [1..=0xff, 0, ..] => u16::from_le_bytes,
-        [0xfe, 0xff, ..] | [0, 1..=0xff, ..] => u16::from_be_bytes,
-        _ => return String::from_utf8_lossy(bytes).into_owned(),
-    };
-    let units: Vec<u16> = bytes.as_chunks().0.iter().map(|pair| unit(*pair)).collect();
-    String::from_utf16_lossy(&units)
-}
-
 /// Splits a line at the first space outside of quotes.
 fn split_options(line: &str) -> (&str, &str) {
     let (mut is_quoted, mut former) = (false, ' ');
@@ -297,8 +291,10 @@ mod tests {
         for unit in [u16::to_le_bytes, u16::to_be_bytes] {
             let wide: Vec<u8> = text.encode_utf16().flat_map(unit).collect();
             assert_eq!(lines(&wide), expected);
-            assert_eq!(lines(&wide[2..]), expected);
+            assert_eq!(lines(&wide[2..]), Err(TextError::UnmarkedUtf16.to_string()));
         }
+        let latin = [&b"# caf\xe9\n"[..], ED25519.as_bytes(), &b" Jos\xe9"[..]].concat();
+        assert_eq!(lines(latin), Ok(vec![format!("{ED25519} Jos\u{fffd}")]));
         let (first, second) = ED25519.split(' ').nth(1).unwrap().split_at(30);
         let block = format!("{BLOCK_BEGIN}\nSubject: x\nComment: \"a\\\n@b\"\n{first}\n{second}\n{BLOCK_END}\n{RSA}");
         assert_eq!(lines(block), Ok(vec![ED25519.to_owned(), RSA.to_owned()]));

@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use revoada::node::config::NodeConfig;
 use revoada_core::cluster_file::ClusterFile;
 use revoada_core::error::ErrorKind;
+use revoada_core::resource::decode_text;
 use revoada_system::durable_file::FileReaders;
 
 use super::machine::{MachineFolders, remove};
@@ -36,7 +37,9 @@ impl RemovedNodeConfig {
     /// Copies the configuration of this machine's node durably: the original is deleted next.
     pub fn save(&self, folders: &MachineFolders) -> Result<(), CliError> {
         let original = folders.config();
-        let text = fs::read_to_string(&original).map_err(|error| CliError::unreadable(&original, &error))?;
+        let bytes = fs::read(&original).map_err(|error| CliError::unreadable(&original, &error))?;
+        let not_text = |error| CliError::invalid(format!("cannot read {}: {error}", original.display()));
+        let text = decode_text(&bytes).map_err(not_text)?;
         folders.write(&self.0, &text, FileReaders::Owner)
     }
 

@@ -114,7 +114,7 @@ fn verify_file(context: &CommandContext, arguments: &ChainVerifyArguments) -> Co
         let message = format!("{} is not a trusted keys file", trust_file.display());
         CliError::because(revoada_core::error::ErrorKind::Invalid, message, error)
     };
-    let text = String::from_utf8(files::read(trust_file)?).map_err(|error| not_keys(&error))?;
+    let text = files::read_text(trust_file)?;
     let trust: TrustedKeys = text
         .parse()
         .map_err(|error: revoada_attest::TrustError| not_keys(&error))?;

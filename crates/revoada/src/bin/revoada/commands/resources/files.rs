@@ -1,5 +1,6 @@
 //! Manifests from files and from stdin.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Read as _};
@@ -14,7 +15,7 @@ use revoada_bridges::nomad::document::from_job_file;
 use revoada_bridges::systemd::document;
 use revoada_core::access::{AccessRequest, AccessVerb, resource_of_kind};
 use revoada_core::declaration::is_declaration;
-use revoada_core::resource::{ManifestError, Resource, ResourceFormat, decode_text, parse_documents};
+use revoada_core::resource::{LossyText, ManifestError, Resource, ResourceFormat, decode_text, parse_documents};
 use revoada_jobspec::compose::is_compose_file;
 use serde_json::Value;
 
@@ -78,6 +79,12 @@ pub fn read(path: &Path) -> Result<Vec<u8>, CliError> {
         READ_ONCE.lock().insert(path.to_owned(), bytes.clone());
     }
     Ok(bytes)
+}
+
+/// Reads a text file, or stdin for `-`.
+pub fn read_text(path: &Path) -> Result<String, CliError> {
+    let not_text = |error| CliError::invalid(format!("cannot read {}: {error}", name(path)));
+    decode_text(&read(path)?).map(Cow::into_owned).map_err(not_text)
 }
 
 /// Returns the name of an input for error messages.
@@ -166,9 +173,9 @@ pub fn manifests(
     })
 }
 
-/// Returns true if a file that holds no resources is a Compose file.
-fn is_compose(path: &Path) -> bool {
-    read(path).is_ok_and(|bytes| is_compose_file(&String::from_utf8_lossy(&decode_text(&bytes))))
+/// Returns true if a file is a Compose file with services, perhaps with invalid bytes.
+pub fn is_compose(path: &Path) -> bool {
+    read(path).is_ok_and(|bytes| LossyText::decode(&bytes).is_ok_and(|lossy| is_compose_file(&lossy.text)))
 }
 
 /// Merges a Compose file into the project that it belongs to, or begins a project with it. The files of a folder are not
@@ -227,11 +234,12 @@ fn manifest(path: &Path) -> Result<Vec<(Resource, bool)>, CliError> {
     let bytes = read(path)?;
     let decoded = decode_text(&bytes);
     let place = place(path);
-    let text = std::str::from_utf8(&decoded).unwrap_or_default();
+    // A native document is no text.
+    let text = decoded.as_deref().unwrap_or_default();
     let format = match recognize(place.as_deref(), text) {
         InputFile::Unit => {
             let place = place.as_deref().unwrap_or(path).to_string_lossy();
-            return Ok(vec![(unit(&place, &decoded)?, true)]);
+            return Ok(vec![(unit(&place, &bytes)?, true)]);
         }
         InputFile::Foreign(what) => return Err(foreign(path, what)),
         InputFile::Hcl => match from_job_file(text) {
@@ -242,7 +250,7 @@ fn manifest(path: &Path) -> Result<Vec<(Resource, bool)>, CliError> {
     };
     match parse_documents(&bytes, format, &name(path)) {
         Ok(resources) => Ok(resources.into_iter().map(|one| (one, false)).collect()),
-        Err(_) if is_declaration(&decoded, None) => {
+        Err(_) if is_declaration(&bytes, None) => {
             let message = format!("{} declares a cluster, and is not a resource", name(path));
             Err(CliError::invalid(message).hint("`revoada apply -f FILE` takes the declaration by itself"))
         }
@@ -318,8 +326,8 @@ fn place(path: &Path) -> Option<PathBuf> {
 /// Reads a unit file of systemd, and keeps its text.
 fn unit(path: &str, bytes: &[u8]) -> Result<Resource, CliError> {
     let unusable = |error: &dyn std::error::Error| CliError::invalid(format!("{path} is not a unit file: {error}"));
-    let text = std::str::from_utf8(bytes).map_err(|error| unusable(&error))?;
-    document::from_unit_file(path, text).map_err(|error| unusable(&error))
+    let text = decode_text(bytes).map_err(|error| unusable(&error))?;
+    document::from_unit_file(path, &text).map_err(|error| unusable(&error))
 }
 
 #[cfg(test)]
@@ -453,6 +461,28 @@ mod tests {
         assert_eq!(document::to_unit_file(&resources[0]).unwrap().text, text);
         std::fs::write(&path, "no section\n").unwrap();
         assert_eq!(manifests(&[path], None).unwrap_err().code(), 2);
+    }
+
+    #[test]
+    fn a_file_of_each_kind_in_utf_16_needs_its_mark() {
+        let dir = tempfile::tempdir().unwrap();
+        for (name, text) in [
+            ("a.yaml", "kind: A\nmetadata: {name: a}\n"),
+            ("a.service", "[Service]\nExecStart=/bin/true\n"),
+            ("a.nomad", "job \"a\" {\n  type = \"batch\"\n}\n"),
+        ] {
+            let path = dir.path().join(name);
+            let read_as = |bytes: &[u8]| {
+                fs::write(&path, bytes).unwrap();
+                manifests(std::slice::from_ref(&path), None).map(|resources| resources[0].content.clone())
+            };
+            let marked = format!("\u{feff}{text}");
+            let wide: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+            assert_eq!(read_as(&wide).unwrap(), read_as(text.as_bytes()).unwrap(), "{name}");
+            let unmarked = read_as(&wide[2..]).unwrap_err();
+            let message = &unmarked.failure.message;
+            assert!(message.contains("UTF-16 without a byte order mark"), "{message}");
+        }
     }
 
     #[test]

@@ -2,7 +2,6 @@
 
 use std::path::{Path, PathBuf};
 
-use revoada_jobspec::compose::is_compose_file;
 use revoada_scheduler::StringMap;
 
 use crate::commands::apps::job::compose_document::{ComposeDocument, variables_of_working_folder};
@@ -59,10 +58,10 @@ pub fn read_project(
                 .hint("change to the folder of the application, or pass -f FILE"),
         );
     };
-    let (mut project, mut is_compose) = (read(first)?, is_whole_project(first));
+    let (mut project, mut is_compose) = (read(first)?, files::is_compose(first));
     for path in others {
         project.merge(read(path)?);
-        is_compose |= is_whole_project(path);
+        is_compose |= files::is_compose(path);
     }
     if !is_compose {
         return Err(not_compose(first));
@@ -78,11 +77,6 @@ fn read(path: &Path) -> Result<ComposeDocument, CliError> {
         return Err(not_compose(path));
     }
     ComposeDocument::read(path)
-}
-
-fn is_whole_project(path: &Path) -> bool {
-    let decoded = |bytes: Vec<u8>| String::from_utf8_lossy(&revoada_core::resource::decode_text(&bytes)).into_owned();
-    files::read(path).is_ok_and(|bytes| is_compose_file(&decoded(bytes)))
 }
 
 fn not_compose(path: &Path) -> CliError {

@@ -2,7 +2,6 @@
 
 use std::path::{Path, PathBuf};
 
-use revoada_core::resource::decode_text;
 use revoada_jobspec::InvalidJob;
 use revoada_jobspec::compose::{
     ComposeCluster, ComposeFolder, ComposeInput, ComposeModel, ComposeSource, compose_job_name, load_compose,
@@ -55,12 +54,9 @@ fn stem(path: &Path) -> &str {
 impl ComposeDocument {
     /// Reads one file.
     pub fn read(path: &Path) -> Result<Self, CliError> {
-        let (bytes, name) = (files::read(path)?, files::name(path));
-        let decoded = decode_text(&bytes);
-        let text = std::str::from_utf8(&decoded)
-            .map_err(|_| CliError::invalid(format!("{name} is not UTF-8")).hint("save it as UTF-8"))?;
+        let (text, name) = (files::read_text(path)?, files::name(path));
         let source =
-            ComposeSource::parse(&name, text).map_err(|invalid| CliError::invalid(invalid.problems.concat()))?;
+            ComposeSource::parse(&name, &text).map_err(|invalid| CliError::invalid(invalid.problems.concat()))?;
         Ok(Self {
             paths: vec![path.to_owned()],
             sources: vec![source],

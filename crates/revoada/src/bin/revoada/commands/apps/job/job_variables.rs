@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use revoada_core::resource::{Resource, decode_text, hcl_blocks};
+use revoada_core::resource::{Resource, hcl_blocks};
 use revoada_jobspec::{JobFileFolders, JobFileVariables, VariableFile};
 use serde_json::{Map, Value};
 
@@ -81,9 +81,7 @@ impl JobFileArguments {
 
     fn files(&self) -> Result<Vec<VariableFile>, CliError> {
         let read = |path: &PathBuf| {
-            let name = files::name(path);
-            let text = String::from_utf8(decode_text(&files::read(path)?).into_owned());
-            let text = text.map_err(|_| CliError::invalid(format!("{name} is not UTF-8")))?;
+            let (name, text) = (files::name(path), files::read_text(path)?);
             Ok(VariableFile { name, text })
         };
         self.var_files.iter().map(read).collect()

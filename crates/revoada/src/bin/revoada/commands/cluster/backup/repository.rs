@@ -10,6 +10,7 @@ use clap::builder::NonEmptyStringValueParser;
 use revoada_backup::{BackupChoice, BackupSelection, ResticRepository};
 use revoada_core::timestamp::milliseconds;
 
+use crate::commands::resources::files;
 use crate::failure::CliError;
 
 /// The beginnings of the names of the variables that each of restic's backends reads.
@@ -69,7 +70,8 @@ fn parse_choice(text: &str) -> Result<BackupChoice, String> {
         .ok_or_else(|| expected.to_owned())
 }
 
-fn read_file(path: &Path) -> Result<String, CliError> {
+/// Reads a password without decoding it: a mark at its beginning is part of it.
+fn read_password(path: &Path) -> Result<String, CliError> {
     std::fs::read_to_string(path).map_err(|error| CliError::unreadable(path, &error))
 }
 
@@ -101,7 +103,7 @@ impl RepositoryFlags {
         }
         let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
         repository.environment = match &self.env_file {
-            Some(path) => parse_variables(&read_file(path)?)
+            Some(path) => parse_variables(&files::read_text(path)?)
                 .map_err(|line| CliError::invalid(format!("line {line} of {} is not NAME=VALUE", path.display())))?,
             None => {
                 let backend = BACKEND_VARIABLES
@@ -121,7 +123,7 @@ impl RepositoryFlags {
             .clone()
             .or_else(|| variable("RESTIC_PASSWORD_FILE").map(PathBuf::from));
         repository.password = match file {
-            Some(path) => match read_file(&path)?.trim() {
+            Some(path) => match read_password(&path)?.trim() {
                 "" => return Err(CliError::invalid(format!("{} has no password", path.display()))),
                 password => password.to_owned(),
             },

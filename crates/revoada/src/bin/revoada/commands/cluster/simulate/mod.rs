@@ -190,15 +190,7 @@ fn faults(name: &Path) -> Result<Faults, CliError> {
         let message = format!("there is no failure profile named {}", name.display());
         return Err(CliError::invalid(message).hint(format!("--faults {}, or a file with rates", profiles())));
     }
-    let bytes = files::read(name)?;
-    let called = files::name(name);
-    let text = String::from_utf8(bytes).map_err(|error| {
-        CliError::because(
-            revoada_core::error::ErrorKind::Invalid,
-            format!("{called} is not UTF-8"),
-            &error,
-        )
-    })?;
+    let (called, text) = (files::name(name), files::read_text(name)?);
     read_faults(&called, &text)
         .map_err(|error| CliError::because(error.kind(), "the failure rates cannot be used", &error))
 }

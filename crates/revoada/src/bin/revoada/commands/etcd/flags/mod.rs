@@ -13,6 +13,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use revoada_core::go_syntax::{parse_bool, parse_duration};
+use revoada_core::resource::decode_text;
 use serde_json::{Map, Number, Value};
 use serde_saphyr::options::DuplicateKeyPolicy;
 
@@ -209,7 +210,8 @@ impl EtcdFlagValues {
     fn file(path: &Path) -> Result<Self, FlagError> {
         let failed =
             |what: String| FlagError::Invalid(format!("cannot use the config file {}: {what}", path.display()));
-        let text = std::fs::read_to_string(path).map_err(|error| failed(error.to_string()))?;
+        let bytes = std::fs::read(path).map_err(|error| failed(error.to_string()))?;
+        let text = decode_text(&bytes).map_err(|error| failed(error.to_string()))?;
         // As in etcd, a key that is given twice has its last value.
         let options = serde_saphyr::options! { duplicate_keys: DuplicateKeyPolicy::LastWins };
         let tree: Value =

@@ -15,6 +15,7 @@ use revoada::node::program_upgrade::{ChoiceStage, ProgramFolder, ProgramLauncher
 use revoada_content::ContentAddress;
 use revoada_core::FeatureLevel;
 use revoada_core::error::ErrorKind;
+use revoada_core::resource::decode_text;
 use revoada_store::locked_file::{LockRefusal, LockedFile};
 use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
 use serde::{Deserialize, Serialize};
@@ -88,7 +89,8 @@ pub fn folder_of(config: &Path) -> Option<PathBuf> {
     struct ConfiguredFolder {
         folder: PathBuf,
     }
-    let configured: ConfiguredFolder = serde_saphyr::from_str(&fs::read_to_string(config).ok()?).ok()?;
+    let bytes = fs::read(config).ok()?;
+    let configured: ConfiguredFolder = serde_saphyr::from_str(&decode_text(&bytes).ok()?).ok()?;
     std::path::absolute(config.parent()?.join(configured.folder)).ok()
 }
 
