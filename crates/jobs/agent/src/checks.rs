@@ -20,7 +20,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use revoada_net::backoff::Backoff;
-use revoada_scheduler::{META_ORDERED_INIT, STARTUP_CHECK, ServiceCheck, ServiceInstance};
+use revoada_scheduler::{STARTUP_CHECK, ServiceCheck, ServiceInstance};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -227,9 +227,7 @@ impl CheckBoard {
             self.starts
                 .insert(name.clone(), known.filter(|start| start.pid == pid).unwrap_or(fresh));
         }
-        let is_pod = tasks
-            .iter()
-            .any(|task| task.of.group.meta.contains_key(META_ORDERED_INIT));
+        let is_pod = tasks.iter().any(|task| task.of.group.meta.is_pod);
         for (service, offer) in services::offered(tasks, running).into_iter().enumerate() {
             self.services.push(offer.instance);
             for offered in offer.checks {

@@ -171,11 +171,8 @@ pub(crate) fn task_context(
         .iter()
         .flat_map(|parameters| &parameters.meta_optional);
     let absent = optional.map(|key| (key, ""));
-    let of_task = spec
-        .meta
-        .iter()
-        .filter(|(key, _)| *key != revoada_scheduler::META_IMAGE);
-    let given = job.meta.iter().chain(&of.group.meta).chain(of_task);
+    let shared = job.meta.entries().iter().chain(of.group.meta.entries());
+    let given = shared.chain(spec.meta.for_environment());
     for (key, value) in absent.chain(given.map(|(key, value)| (key, value.as_str()))) {
         let value = builder.replace(value);
         meta.extend([key.to_uppercase(), key.clone()].map(|key| (format!("NOMAD_META_{key}"), value.clone())));

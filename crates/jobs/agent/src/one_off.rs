@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use revoada_core::error::ErrorChain;
 use revoada_net::random::random_bytes;
-use revoada_scheduler::{Allocation, META_IMAGE_VOLUMES, NodeAssignment, StringMap, TaskGroup, TaskSpec, WorkId};
+use revoada_scheduler::{Allocation, MetaEntry, NodeAssignment, StringMap, TaskGroup, TaskSpec, WorkId};
 use revoada_system::task;
 use serde_json::json;
 use tokio::sync::watch;
@@ -134,7 +134,7 @@ impl<'a> OneOffTask<'a> {
             ..group.clone()
         };
         // As with Docker Compose, the volumes that only the image declares start empty.
-        group.meta.insert(META_IMAGE_VOLUMES.to_owned(), "discard".to_owned());
+        group.meta.set(MetaEntry::DiscardsImageVolumes);
         let id = WorkId::of_bytes(&random_bytes().map_err(|error| error.to_string())?);
         let of = Arc::new(AllocationContext {
             settings: Arc::clone(&agent.settings),

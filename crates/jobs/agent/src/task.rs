@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use revoada_scheduler::{Allocation, JobVersion, META_GROUP_NAMES, StringMap, TaskGroup, TaskSpec};
+use revoada_scheduler::{Allocation, JobVersion, StringMap, TaskGroup, TaskSpec};
 
 use crate::settings::AgentSettings;
 
@@ -31,8 +31,7 @@ pub(crate) struct AllocationContext {
 impl AllocationContext {
     /// Returns true if the groups of its job reach each other by name, as the services of a Compose file do.
     pub fn has_group_names(&self) -> bool {
-        let meta = &self.version.job.meta;
-        meta.get(META_GROUP_NAMES).is_some_and(|value| value == "true")
+        self.version.job.is_from_compose()
     }
 
     /// Returns true if its containers share a network.

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::io;
 
 use async_trait::async_trait;
-use revoada_scheduler::{JobDocument, META_IMAGE, TaskGroup, TaskSpec};
+use revoada_scheduler::{JobDocument, MetaEntry, RecordedImage, TaskGroup, TaskSpec};
 use serde_json::Value;
 
 use crate::image_names::image_of;
@@ -38,15 +38,19 @@ pub(crate) async fn record(
     let images: Vec<Option<String>> = tasks_of(&job)
         .map(|(group, task)| image_of(&job, group, task).filter(|_| is_pulled(task)))
         .collect();
-    let mut records: BTreeMap<&str, Option<String>> = BTreeMap::new();
+    let mut records: BTreeMap<&str, Option<RecordedImage>> = BTreeMap::new();
     for image in images.iter().flatten() {
         if !records.contains_key(image.as_str()) {
-            let current = tags.digest_of(image).await?.map(|digest| format!("{image}@{digest}"));
-            let earlier = || tasks_of(newest?).find_map(|(_, task)| Some(task.recorded_image(image)?.to_owned()));
+            let current = tags
+                .digest_of(image)
+                .await?
+                .map(|digest| RecordedImage::new(image, &digest));
+            let earlier =
+                || tasks_of(newest?).find_map(|(_, task)| task.meta.image.clone().filter(|one| one.is_of(image)));
             records.insert(image, current.or_else(earlier));
         }
     }
-    let has_records = tasks_of(&job).any(|(_, task)| task.meta.contains_key(META_IMAGE));
+    let has_records = tasks_of(&job).any(|(_, task)| task.meta.image.is_some());
     if !has_records && records.values().all(Option::is_none) {
         return Ok(job);
     }
@@ -54,11 +58,9 @@ pub(crate) async fn record(
     let groups = value["TaskGroups"].as_array_mut().into_iter().flatten();
     let tasks = groups.flat_map(|group| group["Tasks"].as_array_mut().into_iter().flatten());
     for (task, image) in tasks.zip(&images) {
-        if let Some(meta) = task.get_mut("Meta").and_then(Value::as_object_mut) {
-            meta.shift_remove(META_IMAGE);
-        }
-        if let Some(recorded) = image.as_deref().and_then(|image| records[image].as_deref()) {
-            task["Meta"][META_IMAGE] = recorded.into();
+        RecordedImage::take_from(task);
+        if let Some(recorded) = image.as_deref().and_then(|image| records[image].as_ref()) {
+            MetaEntry::Image(recorded).write_to(task);
         }
     }
     Ok(JobDocument::parse(value)?)
@@ -84,13 +86,13 @@ mod tests {
     async fn a_job_changes_with_its_tag_and_keeps_the_digest_of_a_deleted_one() {
         let tasks = json!([
             {"Config": {"image": "shop:${NOMAD_META_v}"}, "Meta": null},
-            {"Config": {"image": "nginx:1"}, "Meta": {META_IMAGE: "nginx:1@forged"}},
+            {"Config": {"image": "nginx:1"}, "Meta": {"revoada.image": "nginx:1@forged"}},
             {"Config": {"image": "shop:1", "load": "shop.tar"}},
         ]);
         let job = JobDocument::parse(json!({"Meta": {"v": "1"}, "TaskGroups": [{"Tasks": tasks}]})).unwrap();
         let first = record(job.clone(), None, &OneTag(Some("a"))).await.unwrap();
-        let records: Vec<_> = tasks_of(&first).map(|(_, task)| task.meta.get(META_IMAGE)).collect();
-        assert_eq!(records, [Some(&"shop:1@a".to_owned()), None, None]);
+        let records: Vec<_> = tasks_of(&first).map(|(_, task)| task.meta.image.clone()).collect();
+        assert_eq!(records, [Some(RecordedImage::new("shop:1", "a")), None, None]);
         assert_eq!(first.task_groups[0].tasks[0].recorded_image("shop:2"), None);
         for (submitted, digest, is_same) in [
             (&job, Some("a"), true),

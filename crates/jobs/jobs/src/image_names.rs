@@ -45,9 +45,13 @@ impl PlacedTask<'_> {
         let value = if let Some(value) = self.task.env.get(variable) {
             value
         } else if let Some(key) = variable.strip_prefix("NOMAD_META_") {
-            let mut meta = [&self.task.meta, &self.group.meta, &self.job.meta]
-                .into_iter()
-                .flatten();
+            let mut meta = [
+                self.task.meta.entries(),
+                self.group.meta.entries(),
+                self.job.meta.entries(),
+            ]
+            .into_iter()
+            .flatten();
             meta.find(|(name, _)| *name == key || name.to_uppercase() == key)?.1
         } else if let Some(key) = variable.strip_prefix("meta.") {
             machine?.meta.get(key)?

@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use revoada_core::go_syntax::SECOND_NS;
 use revoada_scheduler::limits::{VARIABLE_BYTES_MAX, VARIABLE_PATH_BYTES_MAX};
 use revoada_scheduler::rollout_rules::MONITOR_NS;
-use revoada_scheduler::{META_MIRRORS, META_ORDERED_INIT, META_RESTART, mirrors_entry};
+use revoada_scheduler::{MetaEntry, RestartedExits};
 use serde_json::{Value, json};
 
 use crate::InvalidJob;
@@ -185,31 +185,32 @@ impl PodReader<'_> {
         self.fields(pod, &self.path.clone(), POD_FIELDS);
         self.check_volumes();
         let restart = match text(&pod["restartPolicy"]) {
-            "" | "Always" if !self.is_batch() => "always",
-            "OnFailure" if self.kind == "Pod" || self.is_batch() => "on-failure",
-            "Never" if self.kind == "Pod" || self.is_batch() => "never",
+            "" | "Always" if !self.is_batch() => RestartedExits::Always,
+            "OnFailure" if self.kind == "Pod" || self.is_batch() => RestartedExits::OnFailure,
+            "Never" if self.kind == "Pod" || self.is_batch() => RestartedExits::Never,
             _ if self.is_batch() => {
                 self.refuse("restartPolicy", format_args!("must be Never or OnFailure"));
-                "never"
+                RestartedExits::Never
             }
             other => {
                 self.refuse(
                     "restartPolicy",
                     format_args!("cannot be {other:?} in a {}", text(&self.resource["kind"])),
                 );
-                "always"
+                RestartedExits::Always
             }
         };
         let tasks = self.tasks(restart);
-        let mut meta = json!({META_RESTART: restart, META_ORDERED_INIT: "true", environment::DOLLAR_KEY: "$"});
-        self.add_backup_options(&mut meta);
-        if let Some(entry) = mirrors_entry(&self.mirrors) {
-            meta[META_MIRRORS] = entry.into();
-        }
+        let mut group = json!({"Name": self.name});
+        MetaEntry::Restart(restart).write_to(&mut group);
+        MetaEntry::FromPod.write_to(&mut group);
+        group["Meta"][environment::DOLLAR_KEY] = "$".into();
+        self.add_backup_options(&mut group);
+        MetaEntry::Mirrors(&self.mirrors).write_to(&mut group);
         let [own, of_resource] =
             [self.metadata, &self.resource["metadata"]].map(|metadata| &metadata["annotations"][FENCE_ANNOTATION]);
         if own == "true" {
-            meta["exclusive"] = "true".into();
+            group["Meta"]["exclusive"] = "true".into();
         } else if [own, of_resource]
             .iter()
             .any(|value| !is_zero(value) && *value != "false")
@@ -218,17 +219,14 @@ impl PodReader<'_> {
                 "{FENCE_ANNOTATION} has no effect: it must be the string \"true\", in the Pod's or the template's annotations"
             ));
         }
-        json!({
-            "Name": self.name,
-            "Meta": meta,
-            "Constraints": self.constraints(),
-            "Networks": [self.network()],
-            "RestartPolicy": endless_restarts(),
-            "Tasks": tasks,
-        })
+        group["Constraints"] = json!(self.constraints());
+        group["Networks"] = json!([self.network()]);
+        group["RestartPolicy"] = endless_restarts();
+        group["Tasks"] = tasks.into();
+        group
     }
 
-    fn tasks(&mut self, restart: &str) -> Vec<Value> {
+    fn tasks(&mut self, restart: RestartedExits) -> Vec<Value> {
         let mut tasks: Vec<Value> = Vec::new();
         if items(&self.pod["containers"]).is_empty() {
             self.refuse("containers", format_args!("is required"));
@@ -262,9 +260,13 @@ impl PodReader<'_> {
                     self.warn(&format!("{list}[{at}].startupProbe"), why);
                 }
                 if is_init {
-                    let once = if restart == "never" { "never" } else { "on-failure" };
+                    let exits = match restart {
+                        _ if is_sidecar => RestartedExits::Always,
+                        RestartedExits::Never => RestartedExits::Never,
+                        _ => RestartedExits::OnFailure,
+                    };
                     task["Lifecycle"] = json!({"Hook": "prestart", "Sidecar": is_sidecar});
-                    task["Meta"][META_RESTART] = if is_sidecar { "always" } else { once }.into();
+                    MetaEntry::Restart(exits).write_to(&mut task);
                 }
                 tasks.push(task);
             }

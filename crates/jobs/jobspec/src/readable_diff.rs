@@ -5,7 +5,7 @@
 use revoada_core::go_syntax::format_duration_ns;
 use revoada_core::resource::ResourceRef;
 use revoada_core::versions::{ContentDifferences, MASKED};
-use revoada_scheduler::META_IMAGE;
+use revoada_scheduler::RecordedImage;
 use serde_json::{Map, Value};
 
 /// The fields of a job that the cluster sets, and those that its groups repeat.
@@ -97,10 +97,8 @@ fn groups_of(job: &Value) -> Map<String, Value> {
 /// Returns the outline of a task, with the options of its driver and the digest of its image among its own fields.
 fn task_outline(task: &Value) -> Map<String, Value> {
     let (mut task, mut fields) = (task.clone(), outline(&task["Config"]));
-    let meta = task.get_mut("Meta").and_then(Value::as_object_mut);
-    if let Some(Value::String(recorded)) = meta.and_then(|meta| meta.shift_remove(META_IMAGE)) {
-        let digest = recorded.rsplit('@').next().unwrap_or_default();
-        fields.insert("build".to_owned(), digest.into());
+    if let Some(recorded) = RecordedImage::take_from(&mut task) {
+        fields.insert("build".to_owned(), recorded.digest().into());
     }
     fields.extend(outline(&task).into_iter().filter(|(field, _)| field != "Config"));
     fields
@@ -176,7 +174,7 @@ mod tests {
     #[test]
     fn a_new_build_under_the_same_tag_is_one_short_line() {
         let job = |digest: &str| {
-            let task = json!({"Config": {"image": "web"}, "Meta": {META_IMAGE: format!("web@sha256:{digest}")}});
+            let task = json!({"Config": {"image": "web"}, "Meta": {"revoada.image": format!("web@sha256:{digest}")}});
             json!({"TaskGroups": [{"Name": "web", "Tasks": [task]}]})
         };
         let found = job_differences(&job("aa"), &job("bb")).fields;

@@ -34,18 +34,6 @@ pub struct NodeAssignment {
 /// The beginning of the task event that names the files of a job which were not written into a volume.
 pub const KEPT_FILES_EVENT: &str = "Kept files that were changed in the volume";
 
-/// The key in a group's metadata with its further names, separated by commas.
-pub const META_ALIASES: &str = "revoada.aliases";
-/// The key in a group's metadata with the groups that it waits for before its first start, as `NAME:CONDITION` separated by
-/// commas. The conditions are `started`, `healthy` and `completed`.
-pub const META_DEPENDS_ON: &str = "revoada.depends-on";
-/// The key in a group's or a task's metadata that selects which exits restart a task of a service: `always`, which is
-/// the default; `on-failure`; or `never`. An allocation whose tasks have ended with this is not replaced.
-pub const META_RESTART: &str = "revoada.restart";
-
-/// The key in a group's metadata with which its prestart tasks run one after the other; the value is `true`.
-pub const META_ORDERED_INIT: &str = "revoada.ordered-init";
-
 /// A service, with the allocation that offers it.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]

@@ -19,6 +19,7 @@ mod jobs;
 pub mod limits;
 mod machine_check;
 mod memory;
+mod meta;
 mod mirrors;
 mod monitoring;
 mod network;
@@ -43,6 +44,10 @@ pub use command::*;
 pub use id::*;
 pub use ingress::*;
 pub use machine_check::*;
+pub use meta::{
+    GroupFields, JobFields, JobOrigin, Meta, MetaEntry, MetaFields, RecordedImage, RestartedExits, StartCondition,
+    StartDependency, TaskFields,
+};
 pub use mirrors::options::*;
 pub use mirrors::records::*;
 pub use mirrors::summary::*;
@@ -51,7 +56,6 @@ pub use monitoring::*;
 pub use network::*;
 pub use placement::relocation::{CANNOT_MOVE, RebalanceStep};
 pub use pods::*;
-pub use recorded_image::*;
 pub use records::*;
 pub use spec::*;
 pub use state::*;

@@ -5,14 +5,10 @@
 
 use crate::TaskSpec;
 
-/// The key in a task's metadata with its image and the digest that the tag had at the submission: `NAME:TAG@DIGEST`.
-pub const META_IMAGE: &str = "revoada.image";
-
 impl TaskSpec {
     /// Returns `image` with its recorded digest. Returns none if the record is for another name, which a variable may cause.
     pub fn recorded_image(&self, image: &str) -> Option<&str> {
-        let recorded = self.meta.get(META_IMAGE)?;
-        let (name, _digest) = recorded.rsplit_once('@')?;
-        (name == image).then_some(recorded.as_str())
+        let recorded = self.meta.image.as_ref()?;
+        recorded.is_of(image).then_some(recorded.as_str())
     }
 }

@@ -5,7 +5,7 @@
 
 use revoada_core::go_syntax::SECOND_NS;
 
-use crate::{JobSpec, META_GROUP_NAMES, TaskGroup};
+use crate::TaskGroup;
 
 /// Time for which a new container has to work before it is healthy. It is the default of Swarm's `--update-monitor`.
 pub const MONITOR_NS: u64 = 5 * SECOND_NS;
@@ -32,11 +32,4 @@ pub fn check_patience_ns(group: &TaskGroup) -> Option<u64> {
     let services = group.tasks.iter().flat_map(|task| &task.services);
     let intervals = services.flat_map(|service| &service.checks).map(|check| check.interval);
     Some(stated.max(intervals.max().unwrap_or(0).saturating_mul(CHECK_RETRIES.into())))
-}
-
-impl JobSpec {
-    /// Returns true if it was made of a Compose file.
-    pub fn is_from_compose(&self) -> bool {
-        self.meta.get(META_GROUP_NAMES).is_some_and(|value| value == "true")
-    }
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Map, Value};
 
-use super::NamespacedName;
+use super::{GroupFields, JobFields, JobOrigin, Meta, NamespacedName, TaskFields};
 
 /// Strings by name, such as an environment.
 pub type StringMap = BTreeMap<String, String>;
@@ -138,7 +138,7 @@ pub struct JobSpec {
     #[serde(rename = "ParentID")]
     pub parent_id: String,
     /// Metadata of all tasks.
-    pub meta: StringMap,
+    pub meta: Meta<JobFields>,
 }
 
 impl JobSpec {
@@ -147,15 +147,20 @@ impl JobSpec {
         NamespacedName::new(&self.namespace, &self.id)
     }
 
+    /// Returns true if it was made of a Compose file.
+    pub fn is_from_compose(&self) -> bool {
+        self.meta.origin == JobOrigin::Compose
+    }
+
     /// Returns the group with this name.
     pub fn group(&self, name: &str) -> Option<&TaskGroup> {
         self.task_groups.iter().find(|group| group.name == name)
     }
 
-    /// Returns the kind of job as which a group is scheduled. It is the job's, unless the group has [`META_GLOBAL`].
+    /// Returns the kind of job as which a group is scheduled. It is the job's, unless the group is global.
     pub fn kind_of(&self, group: &TaskGroup) -> JobType {
         match self.kind {
-            JobType::Service if group.meta.get(META_GLOBAL).is_some_and(|value| value == "true") => JobType::System,
+            JobType::Service if group.meta.is_global => JobType::System,
             kind => kind,
         }
     }
@@ -170,18 +175,12 @@ impl JobSpec {
     /// or it asks for a mirrored volume.
     pub fn is_exclusive(&self, group: &TaskGroup) -> bool {
         let asks = |meta: &StringMap| meta.get("exclusive").is_some_and(|value| value == "true");
-        asks(&self.meta)
-            || asks(&group.meta)
-            || group.tasks.iter().any(|task| asks(&task.meta))
-            || group.meta.contains_key(crate::META_MIRRORS)
+        asks(self.meta.entries())
+            || asks(group.meta.entries())
+            || group.tasks.iter().any(|task| asks(task.meta.entries()))
+            || group.meta.mirrors.is_some()
     }
 }
-
-/// The key in the metadata of a service job's group with which it runs like that of a system job; the value is `true`.
-pub const META_GLOBAL: &str = "revoada.global";
-
-/// The key in a job's metadata with which its groups find each other by name; the value is `true`.
-pub const META_GROUP_NAMES: &str = "revoada.group-names";
 
 /// Returns true if the source of an item of a container's `volumes` is no path, so that a `volume_driver` takes it for the
 /// name of a volume.
@@ -304,7 +303,7 @@ pub struct TaskGroup {
     /// Time between the removal of its services and the stop of its tasks.
     pub shutdown_delay: u64,
     /// Metadata of its tasks.
-    pub meta: StringMap,
+    pub meta: Meta<GroupFields>,
 }
 
 /// The rule for restarting a task on its node.
@@ -468,7 +467,7 @@ pub struct TaskSpec {
     /// Its environment.
     pub env: StringMap,
     /// Its metadata.
-    pub meta: StringMap,
+    pub meta: Meta<TaskFields>,
     /// Its constraints.
     pub constraints: Vec<NodeConstraint>,
     /// Its affinities.

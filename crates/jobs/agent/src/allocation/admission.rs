@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use revoada_scheduler::{
-    AllocatedPort, Allocation, ClientStatus, DesiredStatus, META_DEPENDS_ON, NodeAssignment, PeerAllocation,
-    PortProtocol, WorkId,
+    AllocatedPort, Allocation, ClientStatus, DesiredStatus, NodeAssignment, PeerAllocation, PortProtocol,
+    StartCondition, WorkId,
 };
 use revoada_system::socket_table::port_owner;
 use revoada_system::task;
@@ -31,13 +31,12 @@ const ORPHAN_KEPT: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Returns the sentence for the first group that an allocation still waits for.
 fn awaited_group(of: &AllocationContext, assignment: &NodeAssignment) -> Option<String> {
-    let entries = of.group.meta.get(META_DEPENDS_ON)?.split(',').map(str::trim);
-    entries.filter(|entry| !entry.is_empty()).find_map(|entry| {
-        let (group, condition) = entry.rsplit_once(':').unwrap_or((entry, "started"));
-        let (is_met, aim): (fn(&PeerAllocation) -> bool, _) = match condition {
-            "healthy" => (|peer| peer.ready, "be healthy"),
-            "completed" => (|peer| peer.status == ClientStatus::Complete, "complete"),
-            _ => (
+    of.group.meta.depends_on.iter().find_map(|dependency| {
+        let group = dependency.name.as_str();
+        let (is_met, aim): (fn(&PeerAllocation) -> bool, _) = match dependency.condition {
+            StartCondition::Healthy => (|peer| peer.ready, "be healthy"),
+            StartCondition::Completed => (|peer| peer.status == ClientStatus::Complete, "complete"),
+            StartCondition::Started => (
                 |peer| matches!(peer.status, ClientStatus::Running | ClientStatus::Complete),
                 "start",
             ),

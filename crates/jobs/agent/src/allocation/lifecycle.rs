@@ -3,7 +3,7 @@
 //! Both are functions of the board alone, so an agent that adopts an allocation continues wherever the last one was.
 //! Rejected: Nomad's state machine of the allocation, which is a second state to store.
 
-use revoada_scheduler::{META_DEPENDS_ON, META_ORDERED_INIT, TaskPhase, TaskSpec};
+use revoada_scheduler::{StartCondition, TaskPhase, TaskSpec};
 
 use super::board::{AllocationBoard, AllocationEnding, BoardTask, StoredTask};
 use crate::checks::CheckStatus;
@@ -62,12 +62,7 @@ impl AllocationBoard {
     /// Returns true if all tasks that come before this one are far enough.
     pub fn may_start(&self, task: &TaskSpec) -> bool {
         let role = LifecycleRole::of(task);
-        let is_ordered = self
-            .context
-            .group
-            .meta
-            .get(META_ORDERED_INIT)
-            .is_some_and(|value| value == "true");
+        let is_ordered = self.context.group.meta.is_pod;
         let earlier = self.tasks().take_while(|other| other.spec.name != task.name);
         let is_far_enough = |other: BoardTask<'_>| match LifecycleRole::of(other.spec) {
             _ if is_dead(other.stored) => true,
@@ -89,20 +84,17 @@ impl AllocationBoard {
             && (self.task(&task.name).has_started || self.has_dependencies(task))
     }
 
-    /// Returns true if the tasks of its group that a task waits for have started, or are healthy. [`META_DEPENDS_ON`] in the
-    /// task's own metadata lists them.
+    /// Returns true if the tasks of its group that a task waits for have started, or are healthy.
     fn has_dependencies(&self, task: &TaskSpec) -> bool {
-        let listed = task.meta.get(META_DEPENDS_ON).map_or("", String::as_str).split(',');
-        listed
-            .filter_map(|entry| entry.rsplit_once(':'))
-            .all(|(name, condition)| {
-                self.tasks().find(|other| other.spec.name == name).is_none_or(|other| {
-                    let checks: usize = other.spec.services.iter().map(|service| service.checks.len()).sum();
-                    let results = self.services.results.iter();
-                    let passing = results.filter(|result| result.task == name && result.status == CheckStatus::Success);
-                    other.stored.has_started && (condition != "healthy" || passing.count() >= checks)
-                })
+        task.meta.depends_on.iter().all(|dependency| {
+            let (name, condition) = (dependency.name.as_str(), dependency.condition);
+            self.tasks().find(|other| other.spec.name == name).is_none_or(|other| {
+                let checks: usize = other.spec.services.iter().map(|service| service.checks.len()).sum();
+                let results = self.services.results.iter();
+                let passing = results.filter(|result| result.task == name && result.status == CheckStatus::Success);
+                other.stored.has_started && (condition != StartCondition::Healthy || passing.count() >= checks)
             })
+        })
     }
 
     /// Returns the reason why a task has to stop for good, if it has to.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use revoada_net::backoff::Backoff;
-use revoada_scheduler::{JobType, META_RESTART, RestartPolicy, TaskGroup, TaskSpec};
+use revoada_scheduler::{JobType, RestartPolicy, RestartedExits, TaskGroup, TaskSpec};
 use serde::{Deserialize, Serialize};
 
 use super::events::duration_text;
@@ -35,31 +35,17 @@ pub(super) enum RestartVerdict {
     Fail(String),
 }
 
-/// The exits after which a task restarts.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum RestartedExits {
-    /// All.
-    Always,
-    /// Those with another code than 0.
-    OnFailure,
-    /// None.
-    Never,
-}
-
-impl RestartedExits {
-    /// Returns the rule of a task.
-    pub fn of(kind: JobType, group: &TaskGroup, task: &TaskSpec) -> Self {
-        let is_sidecar = task
-            .lifecycle
-            .as_ref()
-            .map(|lifecycle| lifecycle.sidecar && lifecycle.hook != "poststop");
-        let of_group = group.meta.get(META_RESTART).filter(|_| is_sidecar != Some(true));
-        match task.meta.get(META_RESTART).or(of_group).map(String::as_str) {
-            Some("never") => Self::Never,
-            Some("on-failure") => Self::OnFailure,
-            _ if is_sidecar.unwrap_or(matches!(kind, JobType::Service | JobType::System)) => Self::Always,
-            _ => Self::OnFailure,
-        }
+/// Returns the exits after which a task restarts.
+pub(super) fn restarted_exits(kind: JobType, group: &TaskGroup, task: &TaskSpec) -> RestartedExits {
+    let is_sidecar = task
+        .lifecycle
+        .as_ref()
+        .map(|lifecycle| lifecycle.sidecar && lifecycle.hook != "poststop");
+    let of_group = group.meta.restart.filter(|_| is_sidecar != Some(true));
+    match task.meta.restart.or(of_group) {
+        Some(exits @ (RestartedExits::Never | RestartedExits::OnFailure)) => exits,
+        _ if is_sidecar.unwrap_or(matches!(kind, JobType::Service | JobType::System)) => RestartedExits::Always,
+        _ => RestartedExits::OnFailure,
     }
 }
 

@@ -11,7 +11,7 @@ use super::AllocationRunner;
 use super::board::{AllocationBoard, AllocationEnding};
 use super::events::{self, duration_text, event};
 use super::lifecycle::TaskStopReason;
-use super::restarts::{AttemptEnd, RestartVerdict, RestartedExits};
+use super::restarts::{AttemptEnd, RestartVerdict, restarted_exits};
 use crate::clock::{boot_time_ms, unix_time_ns};
 use crate::containers::interruption::TaskInterruption;
 use crate::folders;
@@ -256,7 +256,7 @@ impl TaskRunner {
 
     pub fn apply_policy(&self, board: &mut AllocationBoard, end: AttemptEnd) {
         let spec = self.spec(board);
-        let exits = RestartedExits::of(board.context.version.job.kind, &board.context.group, spec);
+        let exits = restarted_exits(board.context.version.job.kind, &board.context.group, spec);
         let (policy, must_stop) = (spec.restart_policy.clone(), board.stop_reason(spec).is_some());
         match board
             .task_mut(&self.name)

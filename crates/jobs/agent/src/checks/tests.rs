@@ -26,7 +26,7 @@ impl CheckedTask {
         let service = json!({"Name": "web-${meta.rack}", "PortLabel": "http",
             "Tags": ["old"], "CanaryTags": ["new"], "Checks": checks});
         let sample = SampleTask::changed(json!({"Services": [service]}), |job, allocation| {
-            job["TaskGroups"][0]["Meta"] = json!({META_ORDERED_INIT: "true"});
+            job["TaskGroups"][0]["Meta"] = json!({"revoada.ordered-init": "true"});
             allocation.canary = true;
             allocation.ports = vec![AllocatedPort {
                 label: "http".into(),

@@ -14,8 +14,7 @@ use std::os::unix::fs::{PermissionsExt as _, symlink};
 
 use parking_lot::Mutex;
 use revoada_scheduler::{
-    Allocation, HostVolume, JobDocument, JobVersion, META_GROUP_NAMES, NamespacedName, NetworkChange, NetworkView,
-    NodeAssignment, WorkId,
+    Allocation, HostVolume, JobDocument, JobVersion, NamespacedName, NetworkChange, NetworkView, NodeAssignment, WorkId,
 };
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -325,7 +324,7 @@ async fn a_compose_service_has_a_quota_of_cpus_and_no_shares() {
     let machine = TestMachine::scripted();
     let spec = json!({"Config": {"cpus": "0.5"}, "Resources": {"CPU": 20}});
     let sample = crate::fixtures::SampleTask::changed(spec, |job, _| {
-        job["Meta"] = json!({revoada_scheduler::META_GROUP_NAMES: "true"});
+        job["Meta"] = json!({"revoada.group-names": "true"});
     });
     let engine = machine.drivers.engine().await.unwrap();
     let mut flags = arguments::container_flags(&sample.task, &engine).unwrap().0;
@@ -499,7 +498,7 @@ async fn only_a_compose_service_keeps_the_volumes_of_its_image_that_no_mount_cov
     );
     let task = json!({"Name": "t", "Config": {"image": "db:1", "tmpfs": ["/cache"], "network_mode": "none"}});
     for (allocation, is_compose) in [(1, "true"), (2, "true"), (3, "")] {
-        let job = json!({"Meta": {META_GROUP_NAMES: is_compose}, "TaskGroups": [{"Name": "g", "Tasks": [task]}]});
+        let job = json!({"Meta": {"revoada.group-names": is_compose}, "TaskGroups": [{"Name": "g", "Tasks": [task]}]});
         let tasks = machine.place(&job, "g", WorkId(allocation << 112), Vec::new());
         machine.prepare(&tasks[0]).await.unwrap();
     }

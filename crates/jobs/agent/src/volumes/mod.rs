@@ -21,8 +21,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use revoada_core::text::shell_word;
 use revoada_scheduler::{
-    ImageFolder, META_MIRRORS, MountedVolume, VolumeRecord, VolumeSource, VolumeStatus, engine_volume_name,
-    engine_volume_prefix, uncovered_image_volumes,
+    ImageFolder, MountedVolume, VolumeRecord, VolumeSource, VolumeStatus, engine_volume_name, engine_volume_prefix,
+    uncovered_image_volumes,
 };
 use revoada_system::durable_file::{self, FileReaders};
 
@@ -75,7 +75,7 @@ impl VolumeProvider for VolumeHook {
             WantedVolume::Named(name) if self.0.mirrors.is_mirrored(task, name) => {
                 return self.0.mirrors.provide(task, name, progress).await;
             }
-            WantedVolume::OfImage(folder) if task.of.group.meta.contains_key(META_MIRRORS) => {
+            WantedVolume::OfImage(folder) if task.of.group.meta.mirrors.is_some() => {
                 return Err(TaskSetupError {
                     message: uncovered_image_volumes(&of.group, std::slice::from_ref(folder)),
                     is_recoverable: false,

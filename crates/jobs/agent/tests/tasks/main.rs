@@ -270,7 +270,7 @@ tests! {
     }
 
     async fn a_killed_supervisor_restarts_a_service_against_its_policy_and_fails_a_batch_task(bench) {
-        let never = json!({"Meta": {revoada_scheduler::META_RESTART: "never"}});
+        let never = json!({"Meta": {"revoada.restart": "never"}});
         let [service, batch] = ["service", "batch"].map(|kind| bench.run(kind, &[task("t", STAYS, never.clone())]));
         for id in [service, batch] {
             let pids = bench.line(id, 0).await;

@@ -42,7 +42,7 @@ pub(crate) fn job_stub(record: &JobRecord, version: &JobVersion, with_meta: bool
         ParameterizedJob: job.parameterized_job.is_some() && !job.dispatched, JobSummary: summary(record),
     };
     if with_meta {
-        stub["Meta"] = null_if_empty(strings_of(&job.meta));
+        stub["Meta"] = null_if_empty(strings_of(job.meta.entries()));
     }
     merged(stub, kept_fields(record, version))
 }

@@ -17,7 +17,7 @@ use revoada_net::http_body::read_within;
 use revoada_rpc::{NodeStanding, RequestSource};
 use revoada_scheduler::{
     Allocation, AllocationState, DesiredStatus, JobNamespace, JobRecord, JobRegistration, JobStatus, JobVariable,
-    META_GROUP_NAMES, NamespacedName, NodeFingerprint, WorkCommand, WorkId, WorkNode, WorkRefused, WorkState,
+    NamespacedName, NodeFingerprint, WorkCommand, WorkId, WorkNode, WorkRefused, WorkState,
 };
 use tokio::sync::watch;
 
@@ -58,12 +58,10 @@ fn may_ask(standing: &NodeStanding, path: &str) -> bool {
 fn node_of_peer(state: &WorkState, asking: WorkId, allocation: Option<WorkId>) -> Result<WorkId, WorkFailure> {
     let is_trusted = state.get::<WorkNode>(&asking).is_some_and(|node| node.trusted);
     let target = allocation.and_then(|id| state.get::<Allocation>(&id)).filter(|target| {
-        let names = state
-            .version_of(target)
-            .and_then(|version| version.job.meta.get(META_GROUP_NAMES));
+        let version = state.version_of(target);
         let mut own = state.allocations_of_node(asking);
         target.desired == DesiredStatus::Run
-            && names.is_some_and(|value| value == "true")
+            && version.is_some_and(|version| version.job.is_from_compose())
             && own.any(|own| {
                 (&own.job, own.job_create_index) == (&target.job, target.job_create_index)
                     && (is_trusted || !own.state.status.is_terminal() && share_a_network(state, own, target))

@@ -1,9 +1,7 @@
 //! A scheduler's state for the tests of the leader.
 
 use revoada_jobspec::{JobTarget, admit_job};
-use revoada_scheduler::{
-    DriverHealth, JobRegistration, META_GROUP_NAMES, NodeFingerprint, WorkCommand, WorkId, WorkState,
-};
+use revoada_scheduler::{DriverHealth, JobRegistration, MetaEntry, NodeFingerprint, WorkCommand, WorkId, WorkState};
 use serde_json::json;
 
 /// Returns a state with the untrusted nodes `n1`, `n2` and so on, whose ids are their numbers.
@@ -43,7 +41,9 @@ pub fn register(name: &str, count: u32, nodes: &str, has_group_names: bool) -> W
         })
     };
     let mut job = json!({"ID": name, "TaskGroups": nodes.split(' ').map(group).collect::<Vec<_>>()});
-    job["Meta"][META_GROUP_NAMES] = has_group_names.to_string().into();
+    if has_group_names {
+        MetaEntry::FromCompose.write_to(&mut job);
+    }
     let target = JobTarget {
         region: "global",
         namespace: None,

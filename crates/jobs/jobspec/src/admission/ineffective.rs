@@ -28,8 +28,8 @@ pub(super) fn dropped_tokens(job: &Value) -> impl Iterator<Item = String> {
 
 pub(super) fn check_group(group: &TaskGroup, fields: &Value, job: &JobSpec, found: &mut JobFindings) {
     let name = &group.name;
-    let metas = [&job.meta, &group.meta].into_iter();
-    for meta in metas.chain(group.tasks.iter().map(|task| &task.meta)) {
+    let metas = [job.meta.entries(), group.meta.entries()].into_iter();
+    for meta in metas.chain(group.tasks.iter().map(|task| task.meta.entries())) {
         if let Some(value) = meta
             .get("exclusive")
             .filter(|value| *value != "true" && *value != "false")

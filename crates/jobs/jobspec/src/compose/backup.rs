@@ -1,6 +1,6 @@
 //! `x-revoada.backup` of a service: a word, or `{ dump: COMMAND }`.
 
-use revoada_scheduler::{BACKUP_METHODS, META_BACKUP, META_BACKUP_DUMP};
+use revoada_scheduler::{BackupMethod, MetaEntry};
 use serde_json::Value;
 
 use super::fields::ComposeField;
@@ -9,11 +9,9 @@ use super::fields::ComposeField;
 pub(super) fn add(option: &ComposeField<'_>, task: &mut Value) {
     if option.value.is_object() {
         if let Some(command) = option.section().get("dump").required() {
-            task["Meta"][META_BACKUP_DUMP] = command.into();
+            MetaEntry::Backup(&BackupMethod::Dump(command.to_owned())).write_to(task);
         }
-    } else if let Some(method) = option.parsed("pause, live, skip or { dump: COMMAND }", |text| {
-        BACKUP_METHODS.into_iter().find(|method| *method == text)
-    }) {
-        task["Meta"][META_BACKUP] = method.into();
+    } else if let Some(method) = option.parsed("pause, live, skip or { dump: COMMAND }", BackupMethod::named) {
+        MetaEntry::Backup(&method).write_to(task);
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use revoada_scheduler::{META_MIRRORS, MirrorOptions, is_plain_volume_name, mirrors_entry};
+use revoada_scheduler::{MetaEntry, MirrorOptions, is_plain_volume_name};
 use serde_json::Value;
 
 use super::fields::ComposeField;
@@ -41,9 +41,8 @@ impl ProjectMirrors {
         let volumes = mounts.filter(|mount| mount["type"] == "volume");
         let mounted: BTreeMap<_, _> = volumes
             .filter_map(|mount| self.0.get_key_value(mount["source"].as_str()?))
+            .map(|(name, options)| (name.clone(), *options))
             .collect();
-        if let Some(entry) = mirrors_entry(mounted) {
-            group["Meta"][META_MIRRORS] = entry.into();
-        }
+        MetaEntry::Mirrors(&mounted).write_to(group);
     }
 }

@@ -3,9 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use revoada_scheduler::limits::VARIABLE_PATH_BYTES_MAX;
-use revoada_scheduler::{
-    META_ALIASES, META_DEPENDS_ON, META_GLOBAL, META_GROUP_NAMES, META_IMAGE_VOLUMES, StringMap, is_host_name,
-};
+use revoada_scheduler::{MetaEntry, StartCondition, StartDependency, StringMap, is_host_name};
 use serde_json::{Value, json};
 
 use super::copies::BinaryFiles;
@@ -61,6 +59,11 @@ fn group_name(service: &str) -> String {
     service.replace('.', "-")
 }
 
+fn dependency(service: &str, condition: StartCondition) -> StartDependency {
+    let name = group_name(service);
+    StartDependency { name, condition }
+}
+
 /// Translates a project. The result counts only if the report has no problems.
 pub fn translate(
     input: ComposeInput<'_>,
@@ -103,12 +106,13 @@ pub fn translate(
             secrets.entry(path).or_default().extend(items);
         }
         if let Some(siblings) = relations.siblings.get(service) {
-            task["Meta"][META_DEPENDS_ON] = siblings.join(",").into();
+            MetaEntry::DependsOn(siblings).write_to(&mut task);
         }
-        let mut group = json!({"Name": group_name, "Meta": relations.meta(service)});
+        let mut group = json!({"Name": group_name, "Meta": {}});
+        relations.add_to(&mut group, service);
         let own = section.get("x-revoada").section();
         if discards_image_volumes(&own) {
-            group["Meta"][META_IMAGE_VOLUMES] = "discard".into();
+            MetaEntry::DiscardsImageVolumes.write_to(&mut group);
         }
         own.get("proxy_protocol").flag();
         group["Ingress"] = ingress;
@@ -134,10 +138,10 @@ pub fn translate(
         mode.refuse(format!("must be that of {owner}, whose network this service uses"));
     }
     let kind = mark_global_groups(&mut groups, &globals.into_iter().map(group_name).collect());
-    let job = json!({
-        "ID": name, "Name": name, "Type": kind, "Meta": {META_GROUP_NAMES: "true", DOLLAR_KEY: "$"},
-        "TaskGroups": groups,
-    });
+    let mut job = json!({"ID": name, "Name": name, "Type": kind});
+    MetaEntry::FromCompose.write_to(&mut job);
+    job["Meta"][DOLLAR_KEY] = "$".into();
+    job["TaskGroups"] = groups.into();
     let warnings = Vec::new();
     ComposeJob { job, secrets, warnings }
 }
@@ -160,7 +164,7 @@ fn mark_global_groups(groups: &mut [Value], globals: &BTreeSet<String>) -> &'sta
         return "system";
     }
     for group in groups.iter_mut().filter(|group| is_global(group)) {
-        group["Meta"][META_GLOBAL] = "true".into();
+        MetaEntry::Global.write_to(group);
         // A service job would give it the default, which replaces one allocation every 30 seconds.
         group["Update"] = json!({"MaxParallel": 0});
     }
@@ -205,9 +209,9 @@ struct ServiceRelations<'a> {
     /// The names that each one has in some network. Allocations without an address know all of them.
     network_aliases: BTreeMap<&'a str, BTreeSet<&'a str>>,
     /// The services that each one waits for, with the conditions.
-    awaited: BTreeMap<&'a str, BTreeMap<&'a str, &'static str>>,
-    /// The services of its own group that each one waits for, as `TASK:CONDITION`.
-    siblings: BTreeMap<&'a str, Vec<String>>,
+    awaited: BTreeMap<&'a str, BTreeMap<&'a str, StartCondition>>,
+    /// The services of its own group that each one waits for.
+    siblings: BTreeMap<&'a str, Vec<StartDependency>>,
     networks: SharedNetworks<'a>,
 }
 
@@ -222,7 +226,7 @@ impl<'a> ServiceRelations<'a> {
             for link in service.get("links").items() {
                 let Some(text) = link.required() else { continue };
                 let (other, alias) = text.split_once(':').unwrap_or((text, text));
-                relations.wait(name, other, "started", &link);
+                relations.wait(name, other, StartCondition::Started, &link);
                 relations.alias(other, alias, &link);
             }
             relations.read_dependencies(all, name, &service.get("depends_on"));
@@ -245,15 +249,15 @@ impl<'a> ServiceRelations<'a> {
             }
             let of_owner = self.awaited.entry(owner).or_default();
             for (other, condition) in awaited {
-                if condition == "completed" && networks.is_shared_by(other) {
+                if condition == StartCondition::Completed && networks.is_shared_by(other) {
                     field.refuse(format!(
                         "cannot wait for the exit of {other}, which shares its network with another service"
                     ));
                 } else if owner == name || networks.owner_of(other) != owner {
                     of_owner.insert(other, condition);
-                } else if (other, condition) != (owner, "started") {
+                } else if (other, condition) != (owner, StartCondition::Started) {
                     let siblings = self.siblings.entry(name).or_default();
-                    siblings.push(format!("{}:{condition}", group_name(other)));
+                    siblings.push(dependency(other, condition));
                 }
             }
         }
@@ -295,7 +299,7 @@ impl<'a> ServiceRelations<'a> {
     fn read_dependencies(&mut self, all: &ComposeField<'a>, name: &'a str, depends_on: &ComposeField<'a>) {
         if !depends_on.value.is_object() {
             for other in depends_on.texts() {
-                self.wait(name, other, "started", depends_on);
+                self.wait(name, other, StartCondition::Started, depends_on);
             }
             return;
         }
@@ -303,9 +307,9 @@ impl<'a> ServiceRelations<'a> {
             let section = field.section();
             let form = "service_started, service_healthy or service_completed_successfully";
             let condition = section.get("condition").parsed(form, |text| match text {
-                "service_started" => Some("started"),
-                "service_healthy" => Some("healthy"),
-                "service_completed_successfully" => Some("completed"),
+                "service_started" => Some(StartCondition::Started),
+                "service_healthy" => Some(StartCondition::Healthy),
+                "service_completed_successfully" => Some(StartCondition::Completed),
                 _ => None,
             });
             if section.get("restart").flag() == Some(true) {
@@ -314,16 +318,16 @@ impl<'a> ServiceRelations<'a> {
             if section.get("required").flag() == Some(false) && !self.awaited.contains_key(other) {
                 continue;
             }
-            if condition == Some("healthy") && all.value[other]["healthcheck"]["test"].is_null() {
+            if condition == Some(StartCondition::Healthy) && all.value[other]["healthcheck"]["test"].is_null() {
                 field.warn(format!(
                     "{other} has no healthcheck.test, so it is healthy as soon as it runs"
                 ));
             }
-            self.wait(name, other, condition.unwrap_or("started"), &field);
+            self.wait(name, other, condition.unwrap_or(StartCondition::Started), &field);
         }
     }
 
-    fn wait(&mut self, name: &'a str, other: &'a str, condition: &'static str, field: &ComposeField<'_>) {
+    fn wait(&mut self, name: &'a str, other: &'a str, condition: StartCondition, field: &ComposeField<'_>) {
         if !self.awaited.contains_key(other) {
             return field.refuse(format!("there is no service {other:?}, or its profile is not enabled"));
         }
@@ -350,20 +354,22 @@ impl<'a> ServiceRelations<'a> {
 
     /// Returns true if another service waits for this one to exit.
     fn is_awaited(&self, service: &str) -> bool {
-        self.awaited.values().any(|on| on.get(service) == Some(&"completed"))
+        self.awaited
+            .values()
+            .any(|on| on.get(service) == Some(&StartCondition::Completed))
     }
 
-    fn meta(&self, service: &str) -> StringMap {
-        let group = group_name(service);
+    /// Adds the further names of a service, and the groups that it waits for, to the metadata of its group.
+    fn add_to(&self, group: &mut Value, service: &str) {
+        let own_name = group_name(service);
         let mut aliases = self.names_of(service);
         aliases.extend(self.network_aliases.get(service).into_iter().flatten());
-        let aliases: Vec<&str> = aliases.into_iter().filter(|alias| *alias != group).collect();
+        let aliases: Vec<&str> = aliases.into_iter().filter(|alias| *alias != own_name).collect();
+        MetaEntry::Aliases(&aliases).write_to(group);
         let awaited = self.awaited.get(service).into_iter().flatten();
-        let awaited: Vec<String> = awaited
-            .map(|(on, condition)| format!("{}:{condition}", group_name(self.networks.owner_of(on))))
+        let awaited: Vec<StartDependency> = awaited
+            .map(|(on, condition)| dependency(self.networks.owner_of(on), *condition))
             .collect();
-        let meta = [(META_ALIASES, aliases.join(",")), (META_DEPENDS_ON, awaited.join(","))];
-        let meta = meta.into_iter().filter(|(_, value)| !value.is_empty());
-        meta.map(|(key, value)| (key.to_owned(), value)).collect()
+        MetaEntry::DependsOn(&awaited).write_to(group);
     }
 }

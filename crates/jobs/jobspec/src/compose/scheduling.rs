@@ -4,9 +4,9 @@
 //! reserves little unless it asks for a reservation. Rejected: Nomad's default of 300 MB, at which databases are killed.
 
 use revoada_core::go_syntax::SECOND_NS;
-use revoada_scheduler::META_RESTART;
 use revoada_scheduler::limits::JOB_ALLOCATIONS_MAX;
 use revoada_scheduler::rollout_rules::{CHECK_RETRIES, MONITOR_NS, START_LIMIT_NS};
+use revoada_scheduler::{MetaEntry, RestartedExits};
 use serde_json::{Value, json};
 
 use super::container::CHECK_INTERVAL_NS;
@@ -199,24 +199,30 @@ fn add_restarts(
 ) -> bool {
     let form = "no, always, unless-stopped, on-failure or on-failure:N";
     let short = service.get("restart").parsed(form, |text| match text {
-        "" | "no" | "false" => Some(("never", None)),
-        "always" | "unless-stopped" => Some(("always", None)),
-        "on-failure" => Some(("on-failure", None)),
-        _ => Some(("on-failure", Some(text.strip_prefix("on-failure:")?.parse().ok()?))),
+        "" | "no" | "false" => Some((RestartedExits::Never, None)),
+        "always" | "unless-stopped" => Some((RestartedExits::Always, None)),
+        "on-failure" => Some((RestartedExits::OnFailure, None)),
+        _ => Some((
+            RestartedExits::OnFailure,
+            Some(text.strip_prefix("on-failure:")?.parse().ok()?),
+        )),
     });
     let condition = policy
         .get("condition")
         .parsed("none, on-failure or any", |text| match text {
-            "none" | "no" => Some("never"),
-            "on-failure" => Some("on-failure"),
-            "any" | "always" | "unless-stopped" => Some("always"),
+            "none" | "no" => Some(RestartedExits::Never),
+            "on-failure" => Some(RestartedExits::OnFailure),
+            "any" | "always" | "unless-stopped" => Some(RestartedExits::Always),
             _ => None,
         });
     policy.ignore("window", "");
     let (condition, attempts) = match policy.field.is_set() {
-        true => (condition.unwrap_or("always"), policy.get("max_attempts").count()),
-        false if role.is_in_stack && !role.is_awaited => short.unwrap_or(("always", None)),
-        false => short.unwrap_or(("never", None)),
+        true => (
+            condition.unwrap_or(RestartedExits::Always),
+            policy.get("max_attempts").count(),
+        ),
+        false if role.is_in_stack && !role.is_awaited => short.unwrap_or((RestartedExits::Always, None)),
+        false => short.unwrap_or((RestartedExits::Never, None)),
     };
     if short.is_some_and(|(other, _)| other != condition) {
         service.ignore("restart", ": deploy.restart_policy is set too");
@@ -231,7 +237,7 @@ fn add_restarts(
         _ => (RESTARTS, RESTART_INTERVAL_NS, "delay"),
     };
     let interval = interval.max(delay.saturating_mul(attempts.into()));
-    group["Meta"][META_RESTART] = condition.into();
+    MetaEntry::Restart(condition).write_to(group);
     group["RestartPolicy"] = json!({"Attempts": attempts, "Interval": interval, "Delay": delay, "Mode": mode});
     mode == "fail"
 }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use revoada_scheduler::{META_IMAGE_VOLUMES, META_RESTART};
+use revoada_scheduler::{GroupFields, MetaEntry, MetaFields as _};
 use serde_json::{Value, json};
 
 use super::fields::ComposeSection;
@@ -97,13 +97,16 @@ fn join(service: &ComposeSection<'_>, mut guest: Value, owner: &str, group: &mut
     for key in of_group.iter().filter(|key| key.is_set()) {
         key.warn(format!("has no effect: the service is placed and updated with {owner}"));
     }
-    if guest["Meta"][META_IMAGE_VOLUMES] != group["Meta"][META_IMAGE_VOLUMES] {
+    let of_guest = GroupFields::of_json(&guest);
+    if of_guest.discards_image_volumes != GroupFields::of_json(group).discards_image_volumes {
         (keys.child("x-revoada")).warn(format!("has no effect: image_volumes of {owner} counts for both"));
     }
     super::routes::join(guest["Ingress"].take(), group);
     let mut task = guest["Tasks"][0].take();
     task["Lifecycle"] = json!({"Hook": "poststart", "Sidecar": true});
-    task["Meta"][META_RESTART] = guest["Meta"][META_RESTART].take();
+    if let Some(exits) = of_guest.restart {
+        MetaEntry::Restart(exits).write_to(&mut task);
+    }
     task["RestartPolicy"] = guest["RestartPolicy"].take();
     if let Some(mode) = group["Tasks"][0]["Config"].get("network_mode") {
         task["Config"]["network_mode"] = mode.clone();

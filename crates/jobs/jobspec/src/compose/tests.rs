@@ -11,7 +11,7 @@ use std::os::unix::fs::{PermissionsExt as _, symlink};
 
 use revoada_core::go_syntax::SECOND_NS;
 use revoada_scheduler::rollout_rules::check_patience_ns;
-use revoada_scheduler::{JobDocument, JobType, META_ALIASES, META_DEPENDS_ON, META_RESTART, TaskSpec};
+use revoada_scheduler::{JobDocument, JobType, TaskSpec};
 use serde_json::json;
 
 use super::*;
@@ -170,21 +170,21 @@ volumes: {data: }
     );
     assert_eq!((&*shop.job.id, shop.job.task_groups.len()), ("myshop", 3));
     assert_eq!((host_options(&shop.job), &shop.translated.warnings), (vec![], &vec![]));
-    let meta = |group: &str, key: &str| shop.job.group(group).unwrap().meta[key].as_str();
-    assert_eq!(meta("web-front", META_DEPENDS_ON), "db:healthy,setup:completed");
+    let meta = |group: &str, key: &str| shop.job.group(group).unwrap().meta.entries()[key].as_str();
+    assert_eq!(meta("web-front", "revoada.depends-on"), "db:healthy,setup:completed");
     assert_eq!(
-        (meta("web-front", META_ALIASES), meta("db", META_ALIASES)),
+        (meta("web-front", "revoada.aliases"), meta("db", "revoada.aliases")),
         ("web.front", "database,shop_db,sql")
     );
     assert_eq!(
-        ["web-front", "db", "setup"].map(|group| meta(group, META_RESTART)),
+        ["web-front", "db", "setup"].map(|group| meta(group, "revoada.restart")),
         ["always", "never", "on-failure"]
     );
     assert_eq!(
         shop.task("web-front").config["args"],
         json!(["sh", "-c", "echo \"a  b\" ${NOMAD_META_dollar}{HOME}", ""])
     );
-    assert_eq!(shop.job.meta["dollar"], "$");
+    assert_eq!(shop.job.meta.entries()["dollar"], "$");
     let db = shop.task("db");
     assert_eq!(json!(db.env), json!({"DEBUG": "no", "VERSION": "1.10"}));
     assert_eq!(

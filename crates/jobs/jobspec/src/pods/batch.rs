@@ -1,8 +1,8 @@
 //! A Job as a batch job, and a CronJob as a periodic one.
 
 use revoada_core::go_syntax::SECOND_NS;
+use revoada_scheduler::MetaEntry;
 use revoada_scheduler::limits::RESCHEDULE_ATTEMPTS_MAX;
-use revoada_scheduler::{META_DEADLINE_SECONDS, META_FAILURES_MAX, META_PARALLELISM, META_REPLACES_LAUNCHES};
 use serde_json::{Value, json};
 
 use super::endless_restarts;
@@ -69,10 +69,10 @@ impl<'a> PodReader<'a> {
         let is_suspended = spec["suspend"] == true || parallelism == 0;
         group["Count"] = if is_suspended { 0 } else { completions }.into();
         if parallelism < completions {
-            group["Meta"][META_PARALLELISM] = parallelism.to_string().into();
+            MetaEntry::Parallelism(parallelism).write_to(group);
         }
         if let Some(seconds) = spec["activeDeadlineSeconds"].as_u64() {
-            group["Meta"][META_DEADLINE_SECONDS] = seconds.to_string().into();
+            MetaEntry::DeadlineSeconds(seconds).write_to(group);
         }
         let asked = spec["backoffLimit"].as_u64().unwrap_or(DEFAULT_BACKOFF_LIMIT);
         let limit = asked.min(RESCHEDULE_ATTEMPTS_MAX.into());
@@ -87,7 +87,7 @@ impl<'a> PodReader<'a> {
     fn add_retries(&self, limit: u64, group: &mut Value) {
         let restarts_in_place = self.pod["restartPolicy"] == "OnFailure";
         let replacements = if restarts_in_place { 0 } else { limit };
-        group["Meta"][META_FAILURES_MAX] = replacements.to_string().into();
+        MetaEntry::FailuresMax(replacements).write_to(group);
         group["ReschedulePolicy"] = json!({
             "Attempts": replacements, "Interval": FAILURES_INTERVAL_NS, "Unlimited": false,
             "Delay": RETRY_DELAY_NS, "DelayFunction": "exponential", "MaxDelay": RETRY_DELAY_NS_MAX,
@@ -133,7 +133,7 @@ impl<'a> PodReader<'a> {
             format_args!("spec.concurrencyPolicy must be Allow, Forbid or Replace"),
         );
         if policy == "Replace" {
-            job["Meta"] = json!({META_REPLACES_LAUNCHES: "true"});
+            MetaEntry::ReplacesLaunches.write_to(job);
         }
         job["Periodic"] = json!({
             "Enabled": spec["suspend"] != true, "SpecType": "cron", "Specs": [schedule], "TimeZone": spec["timeZone"],

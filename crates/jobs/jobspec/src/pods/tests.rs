@@ -84,7 +84,7 @@ fn a_stateful_set_becomes_a_job_that_needs_no_host_access() {
         ("statefulset-db", "team", 3)
     );
     assert!(job.is_exclusive(group) && second.lifecycle.as_ref().unwrap().sidecar);
-    assert_eq!(group.meta[META_ORDERED_INIT], "true");
+    assert_eq!(group.meta.entries()["revoada.ordered-init"], "true");
     assert_eq!(
         (
             main.resources.cpu_mhz,

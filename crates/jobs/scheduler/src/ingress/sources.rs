@@ -60,9 +60,9 @@ impl GroupScope<'_> {
             _ => {
                 let key = name.strip_prefix("NOMAD_META_")?;
                 let scopes = [
-                    task.map(|task| &task.meta),
-                    Some(&self.group.meta),
-                    Some(&self.job.meta),
+                    task.map(|task| task.meta.entries()),
+                    Some(self.group.meta.entries()),
+                    Some(self.job.meta.entries()),
                 ];
                 scopes.into_iter().flatten().find_map(|meta| meta.get(key))
             }

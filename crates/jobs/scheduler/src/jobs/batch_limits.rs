@@ -10,7 +10,7 @@ use revoada_core::go_syntax::SECOND_NS;
 
 use super::instances::{GroupInstance, GroupPass};
 use super::pass::JobPass;
-use crate::{Allocation, ClientStatus, JobType, META_DEADLINE_SECONDS, META_FAILURES_MAX, META_PARALLELISM};
+use crate::{Allocation, ClientStatus, JobType};
 
 const DEADLINE_EXCEEDED: &str = "alloc has exceeded the job's activeDeadlineSeconds";
 
@@ -25,8 +25,7 @@ impl JobPass<'_> {
         if self.version.job.kind != JobType::Batch {
             return (0..group.count).collect();
         }
-        let limit = |key: &str| group.meta.get(key)?.parse::<u64>().ok();
-        if let Some(seconds) = limit(META_DEADLINE_SECONDS) {
+        if let Some(seconds) = group.meta.deadline_seconds {
             let submitted_ns = self.state.plausible_ns(self.version.submit_ns);
             let deadline_ns = submitted_ns.saturating_add(seconds.saturating_mul(SECOND_NS));
             if deadline_ns <= self.state.now_ns() {
@@ -44,16 +43,16 @@ impl JobPass<'_> {
         let failures = |main: &&Arc<Allocation>| {
             main.reschedules.len() as u64 + u64::from(main.state.status == ClientStatus::Failed)
         };
-        if limit(META_FAILURES_MAX).is_some_and(|most| begun.values().map(failures).sum::<u64>() > most) {
+        let failures_max = group.meta.failures_max;
+        if failures_max.is_some_and(|most| begun.values().map(failures).sum::<u64>() > most) {
             return Vec::new();
         }
         // An instance that waits for its next attempt keeps its place.
         let active = begun
             .values()
             .filter(|main| main.state.status != ClientStatus::Complete);
-        let mut free = limit(META_PARALLELISM)
-            .unwrap_or(u64::MAX)
-            .saturating_sub(active.count() as u64);
+        let parallelism = group.meta.parallelism.unwrap_or(u64::MAX);
+        let mut free = parallelism.saturating_sub(active.count() as u64);
         let is_admitted =
             |index: &u32| begun.contains_key(index) || free.checked_sub(1).map(|rest| free = rest).is_some();
         (0..group.count).filter(is_admitted).collect()

@@ -10,8 +10,8 @@ use super::evaluations::EvaluationCause;
 use super::submissions::edited;
 use crate::clock::is_far_ahead;
 use crate::{
-    ChildrenSummary, DispatchSpec, JobDocument, JobRecord, JobSpec, JobStatus, JobVersion, META_REPLACES_LAUNCHES,
-    NamespacedName, StringMap, WorkOutcome, WorkRefused, WorkState, limits,
+    ChildrenSummary, DispatchSpec, JobDocument, JobRecord, JobSpec, JobStatus, JobVersion, NamespacedName, StringMap,
+    WorkOutcome, WorkRefused, WorkState, limits,
 };
 use revoada_core::go_syntax::SECOND_NS;
 
@@ -223,7 +223,7 @@ impl WorkState {
         }
         match scheduled_ns {
             Some(time_ns) if !self.take_turn(key, &parent.job, time_ns) => return Ok(WorkOutcome::default()),
-            Some(_) if parent.job.meta.contains_key(META_REPLACES_LAUNCHES) => self.stop_launches(key, false),
+            Some(_) if parent.job.meta.replaces_launches => self.stop_launches(key, false),
             Some(_) => {}
             None => self.check_forced_launch(key, &parent.job)?,
         }

@@ -17,7 +17,7 @@ use crate::volumes::host_paths::HostPathTies;
 use crate::volumes::placement::GroupVolumes;
 use crate::{
     Allocation, AllocationHealth, ClientStatus, DataClaimKey, DesiredStatus, GroupUpdates, JobSpec, JobVersion,
-    META_GROUP_NAMES, TaskGroup, WorkId, WorkNode, WorkNodeStatus, WorkState,
+    TaskGroup, WorkId, WorkNode, WorkNodeStatus, WorkState,
 };
 
 pub(crate) const NOT_NEEDED: &str = "alloc not needed due to job update";
@@ -126,7 +126,7 @@ pub(crate) enum PlacementResult {
 /// Returns the node to which a Compose service returns if it can, because the volumes of its image may have data there.
 fn node_with_image_volumes(job: &JobSpec, previous: &Allocation) -> Option<WorkId> {
     let has_left = previous.state.status == ClientStatus::Lost || previous.migrate;
-    (job.meta.contains_key(META_GROUP_NAMES) && has_started(previous) && !has_left).then_some(previous.node)
+    (job.is_from_compose() && has_started(previous) && !has_left).then_some(previous.node)
 }
 
 impl WorkState {

@@ -7,12 +7,13 @@ use revoada_core::text::{byte_size, counted, enumerated};
 
 use super::copies::unfit_reason;
 use crate::limits::MIRRORS_MAX;
+use crate::meta::mirrors_entry_refusal;
 use crate::placement::ranking::NodeRanking;
 use crate::volumes::commands::as_arguments;
 use crate::volumes::data_claims::{ALLOCATION_INDEX, NAMED_VOLUME, data_patterns, items, shared_volume, volumes_of};
 use crate::{
-    JobSpec, JobVersion, META_MIRRORS, MirrorOptions, MirroredVolume, TaskGroup, VolumeStatus, WorkId, WorkNode,
-    WorkRefused, WorkState, is_plain_volume_name, keeps_image_volumes,
+    JobSpec, JobVersion, MirrorOptions, MirroredVolume, TaskGroup, VolumeStatus, WorkId, WorkNode, WorkRefused,
+    WorkState, is_plain_volume_name, keeps_image_volumes,
 };
 
 /// The most nodes whose reasons a refusal lists.
@@ -82,12 +83,12 @@ fn refusals_with(job: &JobSpec, group: &TaskGroup, mirrored: &BTreeSet<&str>) ->
 
 /// Returns the reasons why a group's request for mirrored volumes is refused in any cluster.
 pub fn mirror_refusals(job: &JobSpec, group: &TaskGroup) -> Vec<String> {
-    let declared = match group.declared_mirrors() {
-        Ok(declared) => declared,
-        Err(error) => return vec![format!("meta {META_MIRRORS:?}: {error}")],
-    };
+    if let Some(Err(error)) = &group.meta.mirrors {
+        return vec![mirrors_entry_refusal(error)];
+    }
+    let declared = || group.meta.valid_mirrors().map(|(name, _)| name.as_str());
     let patterns = data_patterns(group);
-    let refusals = declared.keys().filter_map(|name| {
+    let refusals = declared().filter_map(|name| {
         let problem = if !is_plain_volume_name(&name.replace(ALLOCATION_INDEX, "0")) {
             "may contain only letters, digits, '_', '.', '-' and ${NOMAD_ALLOC_INDEX}"
         } else if !patterns.contains(&format!("{NAMED_VOLUME}{name}")) {
@@ -95,11 +96,11 @@ pub fn mirror_refusals(job: &JobSpec, group: &TaskGroup) -> Vec<String> {
         } else {
             return None;
         };
-        Some(format!("meta {META_MIRRORS:?}: the name {name:?} {problem}"))
+        Some(mirrors_entry_refusal(format!("the name {name:?} {problem}")))
     });
     let mut refusals: Vec<String> = refusals.collect();
     if job.is_per_node(&group.name) && refusals.is_empty() {
-        refusals = refusals_with(job, group, &declared.keys().copied().collect());
+        refusals = refusals_with(job, group, &declared().collect());
     }
     refusals
 }
@@ -124,7 +125,7 @@ fn too_many_mirrors() -> String {
 pub fn mirror_count_refusal(job: &JobSpec) -> Option<String> {
     let mut names = BTreeSet::new();
     for group in &job.task_groups {
-        for pattern in group.declared_mirrors().unwrap_or_default().into_keys() {
+        for (pattern, _) in group.meta.valid_mirrors() {
             let instances = if pattern.contains(ALLOCATION_INDEX) {
                 group.count
             } else {
@@ -337,8 +338,7 @@ impl WorkState {
     pub fn image_inspections(&self, version: &Arc<JobVersion>) -> Vec<ImageInspection> {
         let job = &version.job;
         let groups = job.task_groups.iter().enumerate();
-        let groups =
-            groups.filter(|(_, group)| group.meta.contains_key(META_MIRRORS) && keeps_image_volumes(job, group));
+        let groups = groups.filter(|(_, group)| group.meta.mirrors.is_some() && keeps_image_volumes(job, group));
         let inspections = groups.filter_map(|(position, group)| {
             let mut nodes = self.failover_nodes(version, position);
             nodes.retain(|node| self.is_node_ready(*node));

@@ -103,15 +103,15 @@ impl TaskGroup {
         self.declared_mirrors_of(index).remove(name)
     }
 
-    /// Returns the mirrored volumes that it asks for, by their names for the instance with this index. Each call parses the list.
+    /// Returns the mirrored volumes that it asks for, by their names for the instance with this index.
     fn declared_mirrors_of(&self, index: u32) -> BTreeMap<String, MirrorOptions> {
-        let (declared, index) = (self.declared_mirrors().unwrap_or_default(), index.to_string());
+        let index = index.to_string();
         // Of two patterns that give the same name, the first one counts.
         let mut named = BTreeMap::new();
-        for (pattern, options) in declared {
+        for (pattern, options) in self.meta.valid_mirrors() {
             named
                 .entry(pattern.replace(ALLOCATION_INDEX, &index))
-                .or_insert(options);
+                .or_insert(*options);
         }
         named
     }
@@ -147,7 +147,7 @@ impl WorkState {
     /// Returns the mirrored volumes that an instance mounts, with their options. They need not exist yet. A volume that is
     /// mirrored stays so for a group that does not ask for it: that group would otherwise start on an empty folder.
     fn mirrors_of(&self, job: &JobSpec, group: &TaskGroup, index: u32) -> BTreeMap<String, MirrorOptions> {
-        if self.all::<MirroredVolume>().len() == 0 && !group.meta.contains_key(crate::META_MIRRORS) {
+        if self.all::<MirroredVolume>().len() == 0 && group.meta.mirrors.is_none() {
             return BTreeMap::new();
         }
         let declared = group.declared_mirrors_of(index);

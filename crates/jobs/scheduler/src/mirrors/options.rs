@@ -1,19 +1,9 @@
-//! The way in which a job asks for mirrored volumes.
-//!
-//! Compose files and Pods are translated to the same entry of a group's metadata that a Nomad job file has.
-
-use std::collections::BTreeMap;
-use std::fmt;
+//! The options with which a job asks for a mirrored volume, and their limits.
 
 use revoada_core::text::byte_size;
 use serde::{Deserialize, Serialize};
 
-use crate::TaskGroup;
 use crate::limits::{MIRROR_BYTES_MAX, MIRROR_BYTES_MIN, MIRROR_COPIES_MAX};
-
-/// The key in a group's metadata with its mirrored volumes, separated by semicolons. Each is the name of a volume and its
-/// options, as in `db size=10GiB copies=2 min_copies=1`.
-pub const META_MIRRORS: &str = "revoada.mirrors";
 
 /// Sizes are rounded up to a multiple of this.
 const SIZE_STEP_BYTES: u64 = 1 << 20;
@@ -103,89 +93,6 @@ impl MirrorOptions {
         match (MIRROR_BYTES_MIN..=MIRROR_BYTES_MAX).contains(&size_bytes) {
             true => Ok(size_bytes.next_multiple_of(SIZE_STEP_BYTES)),
             false => Err(InvalidMirrorOptions::Size(size_bytes)),
-        }
-    }
-
-    fn parse<'a>(words: impl Iterator<Item = &'a str>) -> Result<Self, InvalidMirrorOptions> {
-        let (mut size_bytes, mut copies, mut min_copies) = (None, None, None);
-        for word in words {
-            let unknown = || InvalidMirrorOptions::Unknown(word.chars().take(80).collect());
-            match word.split_once('=').ok_or_else(unknown)? {
-                ("size", text) => size_bytes = Some(parse_volume_size(text).ok_or_else(unknown)?),
-                ("copies", text) => copies = Some(text.parse().map_err(|_| unknown())?),
-                ("min_copies", text) => min_copies = Some(text.parse().map_err(|_| unknown())?),
-                _ => return Err(unknown()),
-            }
-        }
-        Self::validate(size_bytes, copies, min_copies)
-    }
-}
-
-/// Writes the words that follow a volume's name in [`META_MIRRORS`].
-impl fmt::Display for MirrorOptions {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (size_mib, copies, min_copies) = (self.size_bytes >> 20, self.copies, self.min_copies);
-        write!(f, "size={size_mib}MiB copies={copies} min_copies={min_copies}")
-    }
-}
-
-/// Returns the value of [`META_MIRRORS`] for volumes; none without any.
-pub fn mirrors_entry<'a>(volumes: impl IntoIterator<Item = (&'a String, &'a MirrorOptions)>) -> Option<String> {
-    let entries = volumes.into_iter().map(|(name, options)| format!("{name} {options}"));
-    entries.reduce(|all, next| all + "; " + &next)
-}
-
-impl TaskGroup {
-    /// Returns the mirrored volumes that it asks for, by their names, which may have `${NOMAD_ALLOC_INDEX}`.
-    ///
-    /// # Errors
-    /// Its entry is not valid.
-    pub fn declared_mirrors(&self) -> Result<BTreeMap<&str, MirrorOptions>, InvalidMirrorOptions> {
-        let mut declared = BTreeMap::new();
-        for entry in self.meta.get(META_MIRRORS).into_iter().flat_map(|all| all.split(';')) {
-            let mut words = entry.split_whitespace();
-            if let Some(name) = words.next()
-                && declared.insert(name, MirrorOptions::parse(words)?).is_some()
-            {
-                return Err(InvalidMirrorOptions::Twice(name.to_owned()));
-            }
-        }
-        Ok(declared)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn declared(entry: &str) -> Result<Vec<String>, String> {
-        let group = TaskGroup {
-            meta: [(META_MIRRORS.to_owned(), entry.to_owned())].into(),
-            ..TaskGroup::default()
-        };
-        let mirrors = group.declared_mirrors().map_err(|error| error.to_string())?;
-        Ok(mirrors.iter().map(|(name, one)| format!("{name} {one}")).collect())
-    }
-
-    #[test]
-    fn an_entry_has_defaults_and_limits() {
-        assert_eq!(
-            declared("db size=1.5GiB; logs size=100000001 copies=3 min_copies=2;").unwrap(),
-            [
-                "db size=1536MiB copies=2 min_copies=1",
-                "logs size=96MiB copies=3 min_copies=2"
-            ]
-        );
-        for (entry, reason) in [
-            ("db copies=2", "needs a size"),
-            ("db size=10", "give it a unit"),
-            ("db size=99999999999999999999t", "is not one of"),
-            ("db size=1g copies=1", "copies is 1"),
-            ("db size=1g min_copies=3", "min_copies is 3"),
-            ("db size=1g replicas=2", "is not one of"),
-            ("db size=1g; db size=2g", "listed twice"),
-        ] {
-            assert!(declared(entry).unwrap_err().contains(reason), "{entry}");
         }
     }
 }

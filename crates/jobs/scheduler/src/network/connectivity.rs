@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::{JobSpec, META_ALIASES, META_ORDERED_INIT, PortProtocol, StringMap, TaskGroup, TaskSpec};
+use crate::{JobSpec, PortProtocol, StringMap, TaskGroup, TaskSpec};
 
 /// The network that the Pods and the Nomad groups of a namespace share.
 pub const NAMESPACE_NETWORK: &str = "revoada";
@@ -71,11 +71,6 @@ impl TaskGroup {
         self.connectivity.as_ref()?.pod.as_ref()
     }
 
-    /// Returns true if it was made of a Pod.
-    pub(crate) fn is_pod(&self) -> bool {
-        self.meta.contains_key(META_ORDERED_INIT)
-    }
-
     /// Returns true if it is in bridge mode, and all its tasks run in its network.
     pub fn is_all_in_bridge(&self) -> bool {
         self.has_mode("bridge") && self.tasks.iter().all(joins_its_group)
@@ -120,7 +115,7 @@ impl JobSpec {
             if self.is_from_compose() {
                 // The second is the name that Swarm gives a service of a stack.
                 names.extend([group.name.clone(), format!("{}_{}", self.id, group.name)]);
-            } else if !group.is_pod() {
+            } else if !group.meta.is_pod {
                 let of_tasks = group.tasks.iter().flat_map(|task| &task.services);
                 let services = group.services.iter().chain(of_tasks);
                 names.extend(services.map(|service| service.name.clone()));
@@ -134,13 +129,12 @@ impl JobSpec {
     }
 
     fn default_network(&self, group: &TaskGroup) -> NetworkAttachment {
-        let aliases = group.meta.get(META_ALIASES).map_or("", String::as_str).split(',');
         NetworkAttachment {
             name: match self.is_from_compose() {
                 true => default_network_of(&self.id),
                 false => NAMESPACE_NETWORK.to_owned(),
             },
-            aliases: aliases.map(|name| name.trim().to_owned()).collect(),
+            aliases: group.meta.aliases.clone(),
             internal: false,
         }
     }

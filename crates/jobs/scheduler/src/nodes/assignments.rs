@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::{
-    Allocation, BoundVolume, DesiredStatus, JobRecord, JobSpec, JobVariable, JobVersion, META_GROUP_NAMES,
-    NamespaceService, NamespacedName, NodeAssignment, PeerAllocation, RecordIndexes, ServiceInstance, TaskGroup,
-    VolumeRecord, WorkId, WorkNode, WorkState,
+    Allocation, BoundVolume, DesiredStatus, JobRecord, JobSpec, JobVariable, JobVersion, NamespaceService,
+    NamespacedName, NodeAssignment, PeerAllocation, RecordIndexes, ServiceInstance, TaskGroup, VolumeRecord, WorkId,
+    WorkNode, WorkState,
 };
 
 const JOB_VARIABLES: &str = "nomad/jobs";
@@ -17,10 +17,6 @@ pub(crate) fn reads_services(group: &TaskGroup) -> bool {
         let text = &template.embedded_tmpl;
         !template.source_path.is_empty() || text.contains("service") || text.contains("nomadService")
     })
-}
-
-fn has_group_names(job: &JobSpec) -> bool {
-    job.meta.get(META_GROUP_NAMES).is_some_and(|value| value == "true")
 }
 
 /// Returns the paths of the variables that a group may read. A child also reads those of its parent, as in Nomad.
@@ -110,7 +106,7 @@ impl WorkState {
                 );
                 namespaces.extend(reads_services(group).then_some(namespace));
             }
-            named.extend(has_group_names(&version.job).then_some(&allocation.job));
+            named.extend(version.job.is_from_compose().then_some(&allocation.job));
         }
         NodeAssignment {
             jobs: versions.into_values().collect(),
@@ -159,7 +155,7 @@ impl WorkState {
         jobs.extend(
             with_peers
                 .into_iter()
-                .filter(|job| self.versions_of(job).any(|version| has_group_names(&version.job))),
+                .filter(|job| self.versions_of(job).any(|version| version.job.is_from_compose())),
         );
         for change in self.changes_since::<WorkNode>(older) {
             if let (Some(before), Some(after)) = (change.before, change.after)

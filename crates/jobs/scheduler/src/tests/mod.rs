@@ -29,6 +29,20 @@ use serde_json::{Value, json};
 
 use crate::*;
 
+// The tests write jobs in their stored form.
+const META_ALIASES: &str = "revoada.aliases";
+const META_BACKUP: &str = "revoada.backup";
+const META_DEADLINE_SECONDS: &str = "revoada.deadline-seconds";
+const META_FAILURES_MAX: &str = "revoada.failures-max";
+const META_GLOBAL: &str = "revoada.global";
+const META_GROUP_NAMES: &str = "revoada.group-names";
+const META_IMAGE_VOLUMES: &str = "revoada.image-volumes";
+const META_MIRRORS: &str = "revoada.mirrors";
+const META_ORDERED_INIT: &str = "revoada.ordered-init";
+const META_PARALLELISM: &str = "revoada.parallelism";
+const META_REPLACES_LAUNCHES: &str = "revoada.replaces-launches";
+const META_RESTART: &str = "revoada.restart";
+
 const SECOND: u64 = 1_000_000_000;
 
 #[derive(Clone)]

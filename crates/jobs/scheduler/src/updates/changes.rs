@@ -1,6 +1,6 @@
 //! The changes of a job that a running allocation can follow, and those that need a new one.
 
-use crate::{JobSpec, META_FAILURES_MAX, META_MIRRORS, META_RESTART, TaskGroup, TaskSpec};
+use crate::{JobSpec, RestartedExits, TaskGroup, TaskSpec};
 
 /// Returns true if running allocations of a group have to be replaced to get from one version of a job to another.
 pub fn needs_new_allocations(old: &JobSpec, new: &JobSpec, group: &str) -> bool {
@@ -11,7 +11,8 @@ pub fn needs_new_allocations(old: &JobSpec, new: &JobSpec, group: &str) -> bool 
     old.meta != new.meta
         || old.affinities != new.affinities
         || old.spreads != new.spreads
-        || !has_same_meta(before, after)
+        // The options of a mirrored volume change while it is mounted, so only its name counts.
+        || !before.meta.eq_ignoring_mirror_options(&after.meta)
         || before.affinities != after.affinities
         || before.spreads != after.spreads
         || before.ephemeral_disk != after.ephemeral_disk
@@ -20,13 +21,6 @@ pub fn needs_new_allocations(old: &JobSpec, new: &JobSpec, group: &str) -> bool 
         || before.volumes != after.volumes
         || before.tasks.len() != after.tasks.len()
         || !before.tasks.iter().all(is_kept)
-}
-
-/// The options of a mirrored volume change while it is mounted, so only its name counts.
-fn has_same_meta(before: &TaskGroup, after: &TaskGroup) -> bool {
-    let is_other = |(key, _): &(&String, &String)| *key != META_MIRRORS;
-    let [old, new] = [before, after].map(|group| group.declared_mirrors().unwrap_or_default());
-    old.keys().eq(new.keys()) && (before.meta.iter().filter(is_other)).eq(after.meta.iter().filter(is_other))
 }
 
 fn runs_the_same(before: &TaskSpec, after: &TaskSpec) -> bool {
@@ -45,14 +39,14 @@ fn runs_the_same(before: &TaskSpec, after: &TaskSpec) -> bool {
         && before.dispatch_payload == after.dispatch_payload
 }
 
-/// Returns true if [`META_RESTART`] lets all main tasks of a group end, so that its allocations are not replaced then. A
+/// Returns true if the rules for restarts let all main tasks of a group end, so that its allocations are not replaced then. A
 /// group with a limit of failures is tried again up to that limit.
 pub(crate) fn may_end(group: &TaskGroup) -> bool {
-    if group.meta.contains_key(META_FAILURES_MAX) {
+    if group.meta.failures_max.is_some() {
         return false;
     }
     group.tasks.iter().filter(|task| task.lifecycle.is_none()).all(|task| {
-        let rule = task.meta.get(META_RESTART).or_else(|| group.meta.get(META_RESTART));
-        rule.is_some_and(|rule| rule == "on-failure" || rule == "never")
+        let rule = task.meta.restart.or(group.meta.restart);
+        rule.is_some_and(|rule| rule != RestartedExits::Always)
     })
 }

@@ -10,7 +10,7 @@ use super::changes::needs_new_allocations;
 use crate::jobs::submissions::edited;
 use crate::volumes::commands::GroupMounts;
 use crate::volumes::data_claims::{has_started, volumes_of};
-use crate::{Allocation, JobRecord, JobSpec, JobVersion, META_GLOBAL, TaskGroup, WorkState};
+use crate::{Allocation, JobRecord, JobSpec, JobVersion, MetaEntry, TaskGroup, WorkState};
 
 /// An earlier version, with some groups of the newest one.
 pub(crate) struct FallbackVersion {
@@ -66,7 +66,7 @@ impl WorkState {
                     let stays = kept.iter().any(|one| one.name == name(group));
                     let origin = if stays { &newest.job } else { &target.job };
                     if origin.is_per_node(&name(group)) {
-                        group["Meta"][META_GLOBAL] = "true".into();
+                        MetaEntry::Global.write_to(group);
                     }
                 }
             }

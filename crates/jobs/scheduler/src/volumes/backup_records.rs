@@ -4,13 +4,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::{EngineCopy, ImageVolumeOwner, JobSpec, TaskGroup, TaskSpec, VolumeKey};
 
-/// The key in the metadata of a job, a group or a task with one of [`BACKUP_METHODS`].
-pub const META_BACKUP: &str = "revoada.backup";
-/// The key in such metadata with a shell command that writes a dump into the task's volumes.
-pub const META_BACKUP_DUMP: &str = "revoada.backup-dump";
-/// The values of [`META_BACKUP`].
-pub const BACKUP_METHODS: [&str; 3] = ["pause", "live", "skip"];
-
 /// The treatment of a task while its volumes are backed up.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum BackupMethod {
@@ -25,20 +18,10 @@ pub enum BackupMethod {
 }
 
 impl BackupMethod {
-    /// Returns the method of a task: its own, or else that of its group or its job. An unknown word counts as `pause`.
+    /// Returns the method of a task: its own, or else that of its group or its job.
     pub fn of(job: &JobSpec, group: &TaskGroup, task: &TaskSpec) -> Self {
-        let mut named = [&task.meta, &group.meta, &job.meta].into_iter().filter_map(|meta| {
-            Some(
-                match (meta.get(META_BACKUP_DUMP), meta.get(META_BACKUP).map(String::as_str)) {
-                    (Some(command), _) => Self::Dump(command.clone()),
-                    (None, Some("live")) => Self::Live,
-                    (None, Some("skip")) => Self::Skip,
-                    (None, Some(_)) => Self::Pause,
-                    (None, None) => return None,
-                },
-            )
-        });
-        named.next().unwrap_or(Self::Pause)
+        let stated = [&task.meta.backup, &group.meta.backup, &job.meta.backup];
+        stated.into_iter().find_map(Option::clone).unwrap_or(Self::Pause)
     }
 }
 

@@ -13,9 +13,8 @@ use super::commands::{as_arguments, claim_holds};
 use crate::jobs::evaluations::EvaluationCause;
 use crate::mirrors::MirrorPin;
 use crate::{
-    Allocation, ClientStatus, DataClaim, DataClaimKey, JobSpec, META_GROUP_NAMES, META_ORDERED_INIT, NamespacedName,
-    TaskGroup, TaskPhase, VolumeRecord, VolumeRequest, VolumeStatus, WorkId, WorkNode, WorkNodeStatus, WorkOutcome,
-    WorkState, is_volume_name, limits,
+    Allocation, ClientStatus, DataClaim, DataClaimKey, JobSpec, NamespacedName, TaskGroup, TaskPhase, VolumeRecord,
+    VolumeRequest, VolumeStatus, WorkId, WorkNode, WorkNodeStatus, WorkOutcome, WorkState, is_volume_name, limits,
 };
 use revoada_core::planted::{Bug, is_planted};
 use revoada_core::text::shell_word;
@@ -267,7 +266,7 @@ impl GroupData {
         };
         let mut named = named_of(group);
         // In a job file, each node has its own volume of a name. The replicas of a Compose service or a Deployment share one.
-        let is_translated = job.meta.contains_key(META_GROUP_NAMES) || group.meta.contains_key(META_ORDERED_INIT);
+        let is_translated = job.is_from_compose() || group.meta.is_pod;
         let mut is_tied = is_translated && group.count > 1 && !named.is_empty();
         if !named.is_empty() {
             let others = job.task_groups.iter().filter(|other| other.name != group.name);

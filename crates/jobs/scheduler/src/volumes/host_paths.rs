@@ -10,8 +10,7 @@ use revoada_core::text::shell_word;
 use serde_json::Value;
 
 use crate::{
-    DEFAULT_NAMESPACE, DataClaim, DataClaimKey, JobSpec, META_GROUP_NAMES, NamespacedName, TaskGroup, WorkId, WorkNode,
-    WorkState,
+    DEFAULT_NAMESPACE, DataClaim, DataClaimKey, JobSpec, NamespacedName, TaskGroup, WorkId, WorkNode, WorkState,
 };
 
 /// The paths that every machine has for itself, and that services often mount without `:ro`.
@@ -133,7 +132,7 @@ impl HostPathTies {
             job: job.key(),
             services: Vec::new(),
         };
-        if job.meta.contains_key(META_GROUP_NAMES) {
+        if job.is_from_compose() {
             let others = job.task_groups.iter().filter(|other| other.name != group.name);
             ties.services = std::iter::once(group).chain(others).map(ServiceMounts::of).collect();
             if ties.tied(None).is_none() {

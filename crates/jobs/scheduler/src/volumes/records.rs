@@ -7,10 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Allocation, JobSpec, JobType, META_GROUP_NAMES, NamespacedName, RecordIndexes, TaskGroup, WorkId};
+use crate::{Allocation, JobSpec, JobType, NamespacedName, RecordIndexes, TaskGroup, WorkId};
 
-/// The key in a group's metadata with which the volumes of its image are empty at each start; the value is `discard`.
-pub const META_IMAGE_VOLUMES: &str = "revoada.image-volumes";
 /// The beginning of the engine's name of every volume of every node.
 pub const ENGINE_VOLUME_PREFIX: &str = "revoada.";
 /// The most characters of a name that stay readable beside its digest.
@@ -138,12 +136,9 @@ pub(crate) fn image_volume_owner(job: &str, group: &str, task: &str, index: u32,
 /// Returns true if the tasks of a group keep the volumes of their images, as services do in Docker Compose. Other tasks get
 /// empty ones at each start, as in Nomad and Kubernetes.
 pub fn keeps_image_volumes(job: &JobSpec, group: &TaskGroup) -> bool {
-    job.meta.get(META_GROUP_NAMES).is_some_and(|value| value == "true")
+    job.is_from_compose()
         && matches!(job.kind, JobType::Service | JobType::System)
-        && group
-            .meta
-            .get(META_IMAGE_VOLUMES)
-            .is_none_or(|value| value != "discard")
+        && !group.meta.discards_image_volumes
 }
 
 /// Returns the beginning of the engine's names of the volumes that a node creates.

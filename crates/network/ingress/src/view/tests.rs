@@ -1,6 +1,6 @@
 use revoada_scheduler::{
-    AllocationState, DriverHealth, IngressCommand, JobDocument, JobRegistration, META_GROUP_NAMES, NodeFingerprint,
-    VolumeCommand, WorkCommand,
+    AllocationState, DriverHealth, IngressCommand, JobDocument, JobRegistration, NodeFingerprint, VolumeCommand,
+    WorkCommand,
 };
 use serde_json::{Value, json};
 
@@ -48,7 +48,7 @@ impl ViewBench {
     fn run(&mut self, is_compose: bool, group: &Value) {
         let job = json!({
             "ID": "shop", "Namespace": "default", "Datacenters": ["*"], "NodePool": "default",
-            "Meta": {META_GROUP_NAMES: is_compose.to_string()}, "TaskGroups": [group],
+            "Meta": {"revoada.group-names": is_compose.to_string()}, "TaskGroups": [group],
         });
         self.send(WorkCommand::Register(JobRegistration {
             job: JobDocument::parse(job).unwrap(),

@@ -12,7 +12,7 @@ use crate::fixtures::WAIT_MAX;
 async fn is_replaced(status: Option<Value>) -> bool {
     let machine = TestMachine::scripted();
     let task = json!({"Name": "web", "Driver": "docker"});
-    let job = json!({"Meta": {META_GROUP_NAMES: "true"}, "TaskGroups": [{"Name": "g", "Tasks": [task]}]});
+    let job = json!({"Meta": {"revoada.group-names": "true"}, "TaskGroups": [{"Name": "g", "Tasks": [task]}]});
     let task = machine.place(&job, "g", WorkId(0), Vec::new()).remove(0);
     let container = identity::container_name(&task.of, "web");
     machine.write("containers", &container);

@@ -234,7 +234,7 @@ async fn latest_is_pulled_as_in_the_system_of_the_job_and_a_failed_pull_uses_the
         let machine = TestMachine::scripted();
         machine.write("refusal", "Error: toomanyrequests");
         let groups = json!([{"Name": "g", "Tasks": [{"Name": "t", "Config": config}]}]);
-        let job = json!({"Meta": {META_GROUP_NAMES: is_compose.to_string()}, "TaskGroups": groups});
+        let job = json!({"Meta": {"revoada.group-names": is_compose.to_string()}, "TaskGroups": groups});
         let task = machine.place(&job, "g", WorkId(0), Vec::new()).remove(0);
         for _start_and_restart in 0..2 {
             machine.prepare(&task).await.unwrap();
@@ -247,7 +247,7 @@ async fn latest_is_pulled_as_in_the_system_of_the_job_and_a_failed_pull_uses_the
 async fn a_recorded_digest_is_pulled_once_in_the_place_of_its_tag() {
     let (machine, port, _server) = with_registry().await;
     std::fs::remove_file(machine.home.path().join("present")).unwrap();
-    let meta = json!({revoada_scheduler::META_IMAGE: "localhost:5555/shop:1@sha256:12"});
+    let meta = json!({"revoada.image": "localhost:5555/shop:1@sha256:12"});
     let task = machine.task(json!({"Config": {"image": "localhost:5555/shop:1"}, "Meta": meta}), 0);
     for _start_and_restart in 0..2 {
         machine.prepare(&task).await.unwrap();

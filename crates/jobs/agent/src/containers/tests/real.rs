@@ -213,7 +213,7 @@ async fn groups_reach_each_other_by_name_on_the_same_port_and_after_a_move() {
             "front",
             "httpd -p 80 -h /tmp; wget -qO /tmp/first http://app; exec sleep 600",
         );
-        json!({"ID": "app", "Namespace": "default", "Meta": {META_GROUP_NAMES: "true"}, "TaskGroups": [app, {"Name": "front", "Tasks": [front]}]})
+        json!({"ID": "app", "Namespace": "default", "Meta": {"revoada.group-names": "true"}, "TaskGroups": [app, {"Name": "front", "Tasks": [front]}]})
     };
     let far = EngineMachine::new(no_peers());
     let moved = far.place(&job("far"), "app", Vec::new()).remove(0);

@@ -169,7 +169,7 @@ fn a_mirrored_volume_is_named_in_the_groups_that_mount_it() {
         .job
         .task_groups
         .iter()
-        .map(|group| group.meta.get("revoada.mirrors").map(String::as_str));
+        .map(|group| group.meta.entries().get("revoada.mirrors").map(String::as_str));
     assert_eq!(
         Vec::from_iter(entries),
         [Some("myshop_db size=10240MiB copies=3 min_copies=1"), None]

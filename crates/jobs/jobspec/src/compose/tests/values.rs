@@ -79,7 +79,7 @@ fn only_a_file_with_a_key_of_swarm_restarts_by_default() {
         ),
     ] {
         let job = empty().admit(&text).job;
-        assert_eq!(job.task_groups[0].meta[META_RESTART], expected, "{text}");
+        assert_eq!(job.task_groups[0].meta.entries()["revoada.restart"], expected, "{text}");
     }
 }
 
@@ -230,14 +230,26 @@ services: {app: {container_name: the-app}}",
     let names = Vec::from_iter(group.tasks.iter().map(|task| &*task.name));
     assert_eq!((names, admitted.job.task_groups.len()), (vec!["vpn", "app", "tool"], 3));
     assert_eq!(
-        (&*group.meta[META_ALIASES], &*group.meta[META_DEPENDS_ON]),
+        (
+            &*group.meta.entries()["revoada.aliases"],
+            &*group.meta.entries()["revoada.depends-on"]
+        ),
         ("app,the-app,tool", "db:started")
     );
-    assert_eq!(admitted.job.group("web").unwrap().meta[META_DEPENDS_ON], "vpn:started");
-    assert_eq!(admitted.task("tool").meta[META_DEPENDS_ON], "vpn:healthy");
+    assert_eq!(
+        admitted.job.group("web").unwrap().meta.entries()["revoada.depends-on"],
+        "vpn:started"
+    );
+    assert_eq!(
+        admitted.task("tool").meta.entries()["revoada.depends-on"],
+        "vpn:healthy"
+    );
     let app = admitted.task("app");
     assert_eq!(
-        (&*app.meta[META_RESTART], &*app.lifecycle.as_ref().unwrap().hook),
+        (
+            &*app.meta.entries()["revoada.restart"],
+            &*app.lifecycle.as_ref().unwrap().hook
+        ),
         ("always", "poststart")
     );
     assert_eq!(

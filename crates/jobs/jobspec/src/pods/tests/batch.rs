@@ -1,6 +1,6 @@
 //! Jobs and CronJobs.
 
-use revoada_scheduler::{JobType, META_DEADLINE_SECONDS, META_FAILURES_MAX, META_PARALLELISM, META_REPLACES_LAUNCHES};
+use revoada_scheduler::JobType;
 
 use super::*;
 
@@ -30,8 +30,13 @@ fn a_job_becomes_a_batch_job_with_its_limits() {
     let job = admitted(&resource("Job", &job_spec("Never", limits)));
     let group = &job.task_groups[0];
     assert_eq!((&*job.id, job.kind, group.count), ("job-a", JobType::Batch, 5));
-    let keys = [META_PARALLELISM, META_FAILURES_MAX, META_DEADLINE_SECONDS, META_RESTART];
-    assert_eq!(keys.map(|key| &*group.meta[key]), ["2", "3", "90", "never"]);
+    let keys = [
+        "revoada.parallelism",
+        "revoada.failures-max",
+        "revoada.deadline-seconds",
+        "revoada.restart",
+    ];
+    assert_eq!(keys.map(|key| &*group.meta.entries()[key]), ["2", "3", "90", "never"]);
     assert_eq!(group.reschedule_policy.as_ref().unwrap().attempts, 3);
     assert_eq!(group.tasks[1].config["args"], json!(["${NOMAD_ALLOC_INDEX}"]));
     for (more, count) in [("", 1), ("parallelism: 3", 3), ("suspend: true", 0)] {
@@ -67,7 +72,7 @@ fn a_cron_job_becomes_a_periodic_job() {
     let job = admitted(&cron_job(
         "schedule: '@midnight', concurrencyPolicy: Replace, suspend: true",
     ));
-    assert!(job.meta.contains_key(META_REPLACES_LAUNCHES) && !job.periodic.as_ref().unwrap().enabled);
+    assert!(job.meta.replaces_launches && !job.periodic.as_ref().unwrap().enabled);
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use revoada_core::resource::Resource;
 use revoada_jobspec::{InvalidJob, JobTarget, admit_job, parse_job_file};
-use revoada_scheduler::{META_GROUP_NAMES, StringMap};
+use revoada_scheduler::{JobFields, JobOrigin, MetaFields as _, StringMap};
 use serde_json::{Value, json};
 
 use super::api::{KIND, NamedJob};
@@ -78,7 +78,7 @@ impl PreparedJob {
 
     /// Returns true if it comes from a Compose file.
     pub fn is_compose(&self) -> bool {
-        self.job["Meta"][META_GROUP_NAMES] == "true"
+        JobFields::of_json(&self.job).origin == JobOrigin::Compose
     }
 }
 

@@ -6,7 +6,7 @@ use revoada::client::nomad_answers::{JobChange, Variable};
 use revoada_core::error::ErrorKind;
 use revoada_jobspec::compose::secrets::{EXTERNAL_ITEM_PREFIX, SecretItem};
 use revoada_jobspec::job_differences;
-use revoada_scheduler::META_ORDERED_INIT;
+use revoada_scheduler::{GroupFields, MetaFields as _};
 use serde_json::{Value, json};
 
 use super::api::{self, NamedJob, if_found};
@@ -172,7 +172,7 @@ fn choose<'a>(
 fn refuse_job_of_resource(named: &NamedJob, job: &Value) -> Result<(), CliError> {
     let resource = named.name.split_once('-').filter(|(kind, _)| {
         ["pod", "deployment", "statefulset", "job", "cronjob"].contains(kind)
-            && job["TaskGroups"][0]["Meta"][META_ORDERED_INIT] == "true"
+            && GroupFields::of_json(&job["TaskGroups"][0]).is_pod
     });
     resource.map_or(Ok(()), |(kind, name)| {
         // Without its group, `job` stands for a job of the scheduler.

@@ -10,7 +10,7 @@ use revoada::client::nomad_answers::{
 };
 use revoada_core::error::ErrorKind;
 use revoada_jobspec::compose::secrets_path;
-use revoada_scheduler::{META_GROUP_NAMES, META_MIRRORS, StringMap};
+use revoada_scheduler::{GroupFields, JobFields, JobOrigin, MetaFields as _, StringMap};
 use revoada_store::ApplyAction;
 use serde::de::IgnoredAny;
 use serde_json::{Map, Value, json};
@@ -53,7 +53,7 @@ pub async fn submit(
     let replaces_other = former.as_ref().is_some_and(|job| !is_compose(job));
     let scaled_down = former.map(|former| scaled_down(&former, prepared)).unwrap_or_default();
     let mut groups = prepared.job["TaskGroups"].as_array().into_iter().flatten();
-    if groups.any(|group| group["Meta"].get(META_MIRRORS).is_some()) {
+    if groups.any(|group| GroupFields::of_json(group).mirrors.is_some()) {
         Box::pin(crate::commands::machine::doctor::waiting::for_trial_volumes(
             context, None,
         ))
@@ -292,7 +292,7 @@ pub async fn is_not_from_compose(context: &CommandContext, named: &NamedJob) -> 
 }
 
 fn is_compose(job: &Job) -> bool {
-    job.meta(META_GROUP_NAMES) == Some("true")
+    JobFields::read(|key| job.meta(key)).origin == JobOrigin::Compose
 }
 
 /// Returns the segments of the route of a variable.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use revoada::client::nomad_answers::{Allocation, Deployment, FailedPlacements};
 use revoada_core::text::counted;
 use revoada_scheduler::rollout_rules::{MONITOR_NS, check_patience_ns, crashes_max};
-use revoada_scheduler::{JobDocument, JobType, META_DEPENDS_ON, TaskGroup};
+use revoada_scheduler::{JobDocument, JobType, StartCondition, TaskGroup};
 use tokio::time::Instant;
 
 use super::RolloutWatch;
@@ -168,14 +168,9 @@ impl RolloutJudge {
 
     /// Returns true if a group has done its work only when it exits.
     fn must_finish(&self, group: &str) -> bool {
-        let conditions = self
-            .job
-            .task_groups
-            .iter()
-            .filter_map(|other| other.meta.get(META_DEPENDS_ON));
-        let mut awaited = conditions.flat_map(|list| list.split(','));
+        let mut awaited = self.job.task_groups.iter().flat_map(|other| &other.meta.depends_on);
         matches!(self.job.kind, JobType::Batch | JobType::Sysbatch)
-            || awaited.any(|entry| entry.strip_suffix(":completed") == Some(group))
+            || awaited.any(|one| one.name == group && one.condition == StartCondition::Completed)
     }
 
     fn is_healthy(&self, allocation: &Allocation, now: Instant) -> bool {
@@ -430,7 +425,7 @@ mod tests {
 
     #[test]
     fn a_migration_is_healthy_only_when_it_has_finished() {
-        let mut bench = JudgeBench::new(false, &json!({META_DEPENDS_ON: "web:completed"}));
+        let mut bench = JudgeBench::new(false, &json!({"revoada.depends-on": "web:completed"}));
         for second in [0, 2_000] {
             assert_eq!(bench.at(second, &snapshot("", "running", 0, None)), "Pending");
         }

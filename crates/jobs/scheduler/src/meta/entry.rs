@@ -1,0 +1,87 @@
+//! Writes the entries of metadata.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+
+use super::key;
+use super::values::{DISCARD, RecordedImage, RestartedExits, StartDependency, TRUE};
+use crate::{BackupMethod, MirrorOptions};
+
+/// A setting in the metadata of a job, a group or a task. An empty list stands for no entry.
+#[derive(Debug, Clone, Copy)]
+pub enum MetaEntry<'a> {
+    /// The job was made of a Compose file.
+    FromCompose,
+    /// Each scheduled launch of the job stops the earlier ones.
+    ReplacesLaunches,
+    /// The group was made of a Pod.
+    FromPod,
+    /// The group of a service job runs on every node.
+    Global,
+    /// The group's further names.
+    Aliases(&'a [&'a str]),
+    /// The groups that a group waits for, or the tasks that a task waits for.
+    DependsOn(&'a [StartDependency]),
+    /// The exits after which a task, or the tasks of a group, restart.
+    Restart(RestartedExits),
+    /// The most allocations of the group that run at a time.
+    Parallelism(u64),
+    /// The most failed allocations of the group.
+    FailuresMax(u64),
+    /// The time after which the group's allocations are stopped.
+    DeadlineSeconds(u64),
+    /// The volumes of the group's images are empty at each start.
+    DiscardsImageVolumes,
+    /// The group's mirrored volumes, by their names.
+    Mirrors(&'a BTreeMap<String, MirrorOptions>),
+    /// The method for backups. A dump has an entry of its own, which wins over the other methods.
+    Backup(&'a BackupMethod),
+    /// The build of the task's image.
+    Image(&'a RecordedImage),
+}
+
+impl MetaEntry<'_> {
+    /// Adds it to the JSON of a job, a group or a task, or replaces its value there.
+    pub fn write_to(self, owner: &mut Value) {
+        if let Some((key, value)) = self.stored() {
+            owner["Meta"][key] = value.into();
+        }
+    }
+
+    /// Returns its key and its value; none for an empty list.
+    pub(super) fn stored(self) -> Option<(&'static str, String)> {
+        Some(match self {
+            Self::FromCompose => (key::FROM_COMPOSE, TRUE.to_owned()),
+            Self::ReplacesLaunches => (key::REPLACES_LAUNCHES, TRUE.to_owned()),
+            Self::FromPod => (key::FROM_POD, TRUE.to_owned()),
+            Self::Global => (key::GLOBAL, TRUE.to_owned()),
+            Self::Aliases(names) => (key::ALIASES, joined(names.iter().map(|name| (*name).to_owned()), ",")?),
+            Self::DependsOn(others) => (key::DEPENDS_ON, joined(others.iter().map(StartDependency::text), ",")?),
+            Self::Restart(exits) => (key::RESTART, exits.word().to_owned()),
+            Self::Parallelism(count) => (key::PARALLELISM, count.to_string()),
+            Self::FailuresMax(count) => (key::FAILURES_MAX, count.to_string()),
+            Self::DeadlineSeconds(seconds) => (key::DEADLINE_SECONDS, seconds.to_string()),
+            Self::DiscardsImageVolumes => (key::IMAGE_VOLUMES, DISCARD.to_owned()),
+            Self::Mirrors(volumes) => {
+                let items = volumes.iter().map(|(name, options)| format!("{name} {options}"));
+                (key::MIRRORS, joined(items, "; ")?)
+            }
+            Self::Backup(method @ BackupMethod::Dump(_)) => (key::BACKUP_DUMP, method.text().to_owned()),
+            Self::Backup(method) => (key::BACKUP, method.text().to_owned()),
+            Self::Image(image) => (key::IMAGE, image.as_str().to_owned()),
+        })
+    }
+}
+
+fn joined(items: impl Iterator<Item = String>, separator: &str) -> Option<String> {
+    items.reduce(|all, next| all + separator + &next)
+}
+
+impl RecordedImage {
+    /// Removes the record from the JSON of a task, and returns it.
+    pub fn take_from(task: &mut Value) -> Option<Self> {
+        let recorded = task.get_mut("Meta")?.as_object_mut()?.shift_remove(key::IMAGE)?;
+        Some(Self(recorded.as_str()?.to_owned()))
+    }
+}

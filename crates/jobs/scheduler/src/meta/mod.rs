@@ -1,0 +1,120 @@
+//! The settings that Nomad's jobs lack, and that are stored as entries `revoada.*` of the `Meta` of a job, a group or a task.
+//!
+//! Only this module knows the keys and the syntax of their values. [`Meta`] parses them when a job is decoded, and
+//! [`MetaEntry`] writes them. The entries are never rewritten from their fields, so they stay as their author spelled them.
+
+mod entry;
+mod fields;
+mod values;
+
+#[cfg(test)]
+mod tests;
+
+use std::fmt::Display;
+use std::ops::Deref;
+
+use serde::{Deserialize, Deserializer};
+
+pub use self::entry::MetaEntry;
+pub use self::fields::{GroupFields, JobFields, MetaFields, TaskFields};
+pub use self::values::{JobOrigin, RecordedImage, RestartedExits, StartCondition, StartDependency};
+use crate::StringMap;
+
+mod key {
+    pub const ALIASES: &str = "revoada.aliases";
+    pub const BACKUP: &str = "revoada.backup";
+    pub const BACKUP_DUMP: &str = "revoada.backup-dump";
+    pub const DEADLINE_SECONDS: &str = "revoada.deadline-seconds";
+    pub const DEPENDS_ON: &str = "revoada.depends-on";
+    pub const FAILURES_MAX: &str = "revoada.failures-max";
+    pub const FROM_COMPOSE: &str = "revoada.group-names";
+    pub const FROM_POD: &str = "revoada.ordered-init";
+    pub const GLOBAL: &str = "revoada.global";
+    pub const IMAGE: &str = "revoada.image";
+    pub const IMAGE_VOLUMES: &str = "revoada.image-volumes";
+    pub const MIRRORS: &str = "revoada.mirrors";
+    pub const PARALLELISM: &str = "revoada.parallelism";
+    pub const REPLACES_LAUNCHES: &str = "revoada.replaces-launches";
+    pub const RESTART: &str = "revoada.restart";
+}
+
+/// The metadata of a job, a group or a task: its entries, and the fields `F` that are parsed from them.
+///
+/// It dereferences to the fields. Only [`Self::set`] changes either, so the two always agree.
+#[derive(Debug, Clone)]
+pub struct Meta<F> {
+    entries: StringMap,
+    fields: F,
+}
+
+impl<F> Meta<F> {
+    /// Returns all entries, as they are stored.
+    pub const fn entries(&self) -> &StringMap {
+        &self.entries
+    }
+}
+
+impl<F: MetaFields> Meta<F> {
+    fn new(entries: StringMap) -> Self {
+        let fields = F::read(|key| entries.get(key).map(String::as_str));
+        Self { entries, fields }
+    }
+
+    /// Adds or replaces an entry, and parses the fields again.
+    pub fn set(&mut self, entry: MetaEntry<'_>) {
+        let mut entries = std::mem::take(&mut self.entries);
+        entries.extend(entry.stored().map(|(key, value)| (key.to_owned(), value)));
+        *self = Self::new(entries);
+    }
+}
+
+impl Meta<GroupFields> {
+    /// Returns true if the two are equal, except for the options of their mirrored volumes.
+    pub(crate) fn eq_ignoring_mirror_options(&self, other: &Self) -> bool {
+        let [own_names, other_names] = [self, other].map(|meta| meta.valid_mirrors().map(|(name, _)| name));
+        own_names.eq(other_names) && without(&self.entries, key::MIRRORS).eq(without(&other.entries, key::MIRRORS))
+    }
+}
+
+impl Meta<TaskFields> {
+    /// Returns the entries that the task gets as variables: all but the record of its image.
+    pub fn for_environment(&self) -> impl Iterator<Item = (&String, &String)> {
+        without(&self.entries, key::IMAGE)
+    }
+}
+
+fn without<'a>(entries: &'a StringMap, omitted: &'static str) -> impl Iterator<Item = (&'a String, &'a String)> {
+    entries.iter().filter(move |(key, _)| key.as_str() != omitted)
+}
+
+/// Returns the refusal of a group's entry with its mirrored volumes.
+pub(crate) fn mirrors_entry_refusal(problem: impl Display) -> String {
+    format!("meta {:?}: {problem}", key::MIRRORS)
+}
+
+impl<F> Deref for Meta<F> {
+    type Target = F;
+
+    fn deref(&self) -> &F {
+        &self.fields
+    }
+}
+
+impl<F: MetaFields> Default for Meta<F> {
+    fn default() -> Self {
+        Self::new(StringMap::new())
+    }
+}
+
+/// Compares the entries. Tasks get them as variables, so another spelling of a value is a change.
+impl<F> PartialEq for Meta<F> {
+    fn eq(&self, other: &Self) -> bool {
+        self.entries == other.entries
+    }
+}
+
+impl<'de, F: MetaFields> Deserialize<'de> for Meta<F> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        StringMap::deserialize(deserializer).map(Self::new)
+    }
+}
