@@ -5,8 +5,8 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs as _};
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::PathBuf;
 
-use revoada::node::EtcdListenAddress;
 use revoada_core::host_port::HostAndPort;
+use revoada_host::EtcdListenAddress;
 
 /// A URL of a member or a listener.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use revoada::{AutoCompaction, EtcdOptions};
 use revoada_core::go_syntax::parse_duration;
 use revoada_core::limits::{REQUEST_BYTES_MAX, TXN_OPS_MAX};
+use revoada_etcd_server::{AutoCompaction, EtcdOptions};
 
 use super::super::flags::{EtcdFlagValues, FlagError};
 use super::invalid;

@@ -242,7 +242,10 @@ mod tests {
             (&object["level"], &object["msg"]),
             (&"info".into(), &"ready to \"serve\"".into())
         );
-        assert!(object["caller"].as_str().unwrap().starts_with("etcd/log.rs:"), "{line}");
+        assert!(
+            object["caller"].as_str().unwrap().starts_with("etcd_member/log.rs:"),
+            "{line}"
+        );
         let console = logged(true);
         let parts: Vec<&str> = console.trim_end().split('\t').collect();
         assert_eq!((parts[1], parts[3]), ("info", "ready to \"serve\""));

@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use revoada::EtcdOptions;
-use revoada::node::config::{AllowedOrigins, InvalidOrigin};
-use revoada::node::introduction::{InitialCluster, PeerListenAddress};
-use revoada::node::tls::{ClientTls, ServerTls};
-use revoada::node::{BootError, ElectionTiming, EtcdListen, EtcdServes};
+use revoada_etcd_server::EtcdOptions;
+use revoada_host::config::{AllowedOrigins, InvalidOrigin};
+use revoada_host::introduction::{InitialCluster, PeerListenAddress};
+use revoada_host::tls::{ClientTls, ServerTls};
+use revoada_host::{BootError, ElectionTiming, EtcdListen, EtcdServes};
 
 use super::flags::{EtcdFlagValues, FlagError};
 use super::urls::{EtcdClientUrl, EtcdUrl};
@@ -368,8 +368,8 @@ fn timing(given: &EtcdFlagValues) -> Result<Option<ElectionTiming>, FlagError> {
 mod tests {
     use std::path::Path;
 
-    use revoada::AutoCompaction;
-    use revoada::node::tls::{AllowedNames, ServerTrust, TlsRules};
+    use revoada_etcd_server::AutoCompaction;
+    use revoada_host::tls::{AllowedNames, ServerTrust, TlsRules};
     use tokio_rustls::{TlsAcceptor, TlsConnector};
 
     use super::*;

@@ -5,17 +5,18 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use revoada::node::config::{NodeConfig, SeedNodes};
-use revoada::node::introduction::meet;
-use revoada::node::introduction::{
-    GroupBootstrapError, IntroductionServer, JoinError, MemberIdentity, MemberIdentityError, MembershipStatus,
-    PeerPort, PeerTls, node_name,
-};
-use revoada::node::{self, BootError, EtcdListen, EtcdMemberSettings, EtcdServes, NodeOptions, NodeOutcome};
-use revoada::{Bridges, NativeFaces, system};
 use revoada_attest::NodeKey;
 use revoada_core::cluster_file::ClusterFile;
 use revoada_core::topology::{AsAsked, TopologyStrategy};
+use revoada_host::config::{NodeConfig, RegistryConfig, SeedNodes};
+use revoada_host::introduction::meet;
+use revoada_host::introduction::{
+    GroupBootstrapError, IntroductionServer, JoinError, MemberIdentity, MemberIdentityError, MembershipStatus,
+    PeerPort, PeerTls, node_name,
+};
+use revoada_host::{
+    BootError, ClusterNode, EtcdListen, EtcdMemberSettings, EtcdServes, NodeOptions, NodeOutcome, RaftLogOptions,
+};
 use revoada_mesh::identity::{self, KeyFileError};
 use revoada_net::random::random_bytes;
 use revoada_system::durable_file::{self, FileReaders};
@@ -23,6 +24,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::flags::FlagError;
 use super::notify;
+use super::parts::MemberParts;
 use super::settings::{EtcdListenUrl, EtcdServerSettings, MemberTlsSettings};
 use super::urls::{EtcdUrl, own_address};
 use super::wal::{self, WalFolderError};
@@ -88,7 +90,11 @@ pub enum MemberStartError {
 }
 
 /// Runs a member until `stop`, or until it is removed.
-pub async fn run(settings: &EtcdServerSettings, stop: &CancellationToken) -> Result<MemberExit, MemberStartError> {
+pub async fn run(
+    settings: &EtcdServerSettings,
+    parts: &MemberParts,
+    stop: &CancellationToken,
+) -> Result<MemberExit, MemberStartError> {
     let folder = &settings.data_dir;
     let made = durable_file::create_folder(folder, FileReaders::Owner);
     made.map_err(MemberStartError::Folder)?;
@@ -133,14 +139,14 @@ pub async fn run(settings: &EtcdServerSettings, stop: &CancellationToken) -> Res
         return Ok(MemberExit::Removed);
     }
     let Some((options, ready)) = stop
-        .run_until_cancelled(options(settings, pins, port, introductions, clients))
+        .run_until_cancelled(options(settings, parts, pins, port, introductions, clients))
         .await
     else {
         return Ok(MemberExit::Asked);
     };
     let served = stop.child_token();
     let announcing = tokio::spawn(announce(settings.clone(), ready, served.clone()));
-    let node = node::ClusterNode::prepare(options)?;
+    let node = ClusterNode::prepare(options)?;
     let ends = CancellationToken::new();
     let until = async {
         tokio::select! {
@@ -208,6 +214,7 @@ async fn ask_standing(pins: MemberIdentity, key: NodeKey, us: Arc<IntroductionSe
 
 async fn options(
     settings: &EtcdServerSettings,
+    parts: &MemberParts,
     pins: MemberIdentity,
     port: PeerPort,
     introductions: Arc<IntroductionServer>,
@@ -249,7 +256,7 @@ async fn options(
         etcd: None,
         kubernetes: None,
         jobs: None,
-        registry: Some(revoada_host::config::RegistryConfig::OFF),
+        registry: Some(RegistryConfig::OFF),
         watchdog: None,
         cors: settings.cors.clone(),
         backup: None,
@@ -273,13 +280,11 @@ async fn options(
     };
     let options = NodeOptions {
         config,
-        faces: Arc::new(NativeFaces {
-            etcd: settings.options.clone(),
-        }),
-        backends: Arc::new(Bridges::default()),
-        clock_ms: system::clock(),
-        entropy: Arc::new(system::entropy),
-        log: node::RaftLogOptions::default(),
+        faces: (parts.apis)(settings.options.clone()),
+        backends: Arc::clone(&parts.backends),
+        clock_ms: Arc::clone(&parts.clock_ms),
+        entropy: Arc::clone(&parts.entropy),
+        log: RaftLogOptions::default(),
         topologies: vec![Arc::new(AsAsked)],
         store: None,
         as_member: Some(as_member),

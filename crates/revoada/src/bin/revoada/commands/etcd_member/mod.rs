@@ -1,9 +1,9 @@
-//! `etcd`: a drop-in replacement for etcd 3.6, with its flags, its log, its signals and its exit codes. The program
-//! also runs this when it is called by the name `etcd`.
+//! A drop-in replacement for etcd 3.6, with its flags, its log, its signals and its exit codes.
 
 mod flags;
 mod log;
 mod notify;
+mod parts;
 mod settings;
 mod start;
 mod urls;
@@ -14,26 +14,14 @@ use std::ffi::OsString;
 use std::io::Write as _;
 use std::process::ExitCode;
 
-use clap::Args;
-use revoada::{ETCD_VERSION, system};
+use revoada_etcd_server::SERVED_AS as ETCD_VERSION;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
 use flags::{EtcdFlagValues, FlagError};
+pub use parts::MemberParts;
 use settings::EtcdServerSettings;
 use start::{MemberExit, MemberStartError};
-
-/// Runs a member of an etcd cluster, with etcd's own flags
-#[derive(Debug, Args)]
-#[command(disable_help_flag = true)]
-pub struct EtcdArguments {
-    /// Flags of etcd 3.6; `revoada etcd --help` lists them
-    #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "FLAG")]
-    pub arguments: Vec<String>,
-}
-
-/// The name by which the program is etcd.
-pub const NAME: &str = "etcd";
 
 const USAGE: &str = "\
 Usage:
@@ -49,8 +37,8 @@ Examples:
 ";
 
 /// Runs as etcd's `main` does. The exit codes are etcd's: 2 for flags that cannot be parsed, 1 for invalid settings and
-/// for failures.
-pub fn main(arguments: &[String]) -> ExitCode {
+/// for failures. The caller has installed the process's cryptography for TLS.
+pub fn main(arguments: &[String], parts: &MemberParts) -> ExitCode {
     let readable = |(name, value): (OsString, OsString)| Some((name.into_string().ok()?, value.into_string().ok()?));
     let environment: BTreeMap<String, String> = std::env::vars_os().filter_map(readable).collect();
     let given = match EtcdFlagValues::read(arguments, &environment) {
@@ -72,12 +60,11 @@ pub fn main(arguments: &[String]) -> ExitCode {
     for warning in &settings.warnings {
         tracing::warn!("{warning}");
     }
-    system::install_crypto();
-    let runtime = match system::node_runtime() {
+    let runtime = match (parts.runtime)() {
         Ok(runtime) => runtime,
         Err(error) => return fail(&MemberStartError::Other(error.to_string())),
     };
-    let ended = runtime.block_on(serve(&settings));
+    let ended = runtime.block_on(serve(&settings, parts));
     // Work that blocks (a name that is looked up) is not waited for.
     runtime.shutdown_background();
     match ended {
@@ -94,6 +81,7 @@ pub fn main(arguments: &[String]) -> ExitCode {
 /// Runs a member until a signal, which is returned.
 async fn serve(
     settings: &EtcdServerSettings,
+    parts: &MemberParts,
 ) -> Result<(MemberExit, Option<rustix::process::Signal>), MemberStartError> {
     let stop = CancellationToken::new();
     let signals = |error: std::io::Error| MemberStartError::Other(format!("cannot listen for signals: {error}"));
@@ -115,7 +103,7 @@ async fn serve(
         tracing::info!(signal = name, "received signal; shutting down");
         signal
     });
-    let end = start::run(settings, &stop).await?;
+    let end = start::run(settings, parts, &stop).await?;
     tracing::info!(name = settings.name, "data-dir" = %settings.data_dir.display(), "closed etcd server");
     let signal = if signal_task.is_finished() {
         signal_task.await.ok()

@@ -4,8 +4,8 @@ use std::fmt::Display;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-use revoada::node::BootError;
-use revoada::node::tls::{AllowedNames, CertificateFiles, ClientTls, ServerTls, ServerTrust, TlsRules, self_signed};
+use revoada_host::BootError;
+use revoada_host::tls::{AllowedNames, CertificateFiles, ClientTls, ServerTls, ServerTrust, TlsRules, self_signed};
 
 use super::super::flags::{EtcdFlagValues, FlagError};
 use super::invalid;
