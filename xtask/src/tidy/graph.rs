@@ -272,6 +272,18 @@ const ALLOWED: &[(&str, &[&str])] = &[
         ],
     ),
     ("revoada-kubernetes-release", &["revoada-net", "revoada-system"]),
+    (
+        "revoada-etcd-drop-in",
+        &[
+            "revoada-attest",
+            "revoada-core",
+            "revoada-etcd-server",
+            "revoada-host",
+            "revoada-mesh",
+            "revoada-net",
+            "revoada-system",
+        ],
+    ),
     ("revoada-etcd-proto", &[]),
     (
         "revoada-etcd-server",
@@ -304,6 +316,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "revoada-client",
             "revoada-content",
             "revoada-core",
+            "revoada-etcd-drop-in",
             "revoada-etcd-proto",
             "revoada-etcd-server",
             "revoada-floating",

@@ -119,7 +119,9 @@ pub(crate) async fn admit<R: Runtime>(
     if let Some(refusal) = closed(driver) {
         return Err(denied(&refusal.why));
     }
-    let source = joiner.source.ok_or_else(|| denied(&"the node that was asked did not report the address of this machine"))?;
+    let source = joiner
+        .source
+        .ok_or_else(|| denied(&"the node that was asked did not report the address of this machine"))?;
     let now_ms = (driver.clock_ms)();
     permit.admits(source, now_ms).map_err(|refused| denied(&refused))?;
     if !joiner.is_reached {

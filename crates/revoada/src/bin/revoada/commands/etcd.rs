@@ -7,8 +7,7 @@ use std::sync::Arc;
 use clap::Args;
 use revoada::node::NodeApis;
 use revoada::{Bridges, EtcdOptions, NativeFaces, system};
-
-use super::etcd_member::MemberParts;
+use revoada_etcd_drop_in::MemberParts;
 
 /// Runs a member of an etcd cluster, with etcd's own flags
 #[derive(Debug, Args)]
@@ -32,7 +31,7 @@ pub fn main(arguments: &[String]) -> ExitCode {
         entropy: Arc::new(system::entropy),
         runtime: system::node_runtime,
     };
-    super::etcd_member::main(arguments, &parts)
+    revoada_etcd_drop_in::main(arguments, &parts)
 }
 
 fn apis(etcd: EtcdOptions) -> Arc<dyn NodeApis> {

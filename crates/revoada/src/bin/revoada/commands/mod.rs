@@ -6,7 +6,6 @@ pub mod arguments;
 pub mod cluster;
 pub mod completions;
 pub mod etcd;
-mod etcd_member;
 mod interruption;
 pub mod machine;
 pub mod man;

@@ -14,8 +14,8 @@ use revoada_host::introduction::{InitialCluster, PeerListenAddress};
 use revoada_host::tls::{ClientTls, ServerTls};
 use revoada_host::{BootError, ElectionTiming, EtcdListen, EtcdServes};
 
-use super::flags::{EtcdFlagValues, FlagError};
-use super::urls::{EtcdClientUrl, EtcdUrl};
+use crate::flags::{EtcdFlagValues, FlagError};
+use crate::urls::{EtcdClientUrl, EtcdUrl};
 use tls::{CertificateFlags, rules};
 
 /// A URL at which a member listens for clients.

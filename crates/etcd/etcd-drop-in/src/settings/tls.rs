@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use revoada_host::BootError;
 use revoada_host::tls::{AllowedNames, CertificateFiles, ClientTls, ServerTls, ServerTrust, TlsRules, self_signed};
 
-use super::super::flags::{EtcdFlagValues, FlagError};
 use super::invalid;
+use crate::flags::{EtcdFlagValues, FlagError};
 
 /// The flags for the certificates of one kind.
 #[derive(Debug, Clone)]

@@ -6,8 +6,8 @@ use revoada_core::go_syntax::parse_duration;
 use revoada_core::limits::{REQUEST_BYTES_MAX, TXN_OPS_MAX};
 use revoada_etcd_server::{AutoCompaction, EtcdOptions};
 
-use super::super::flags::{EtcdFlagValues, FlagError};
 use super::invalid;
+use crate::flags::{EtcdFlagValues, FlagError};
 
 /// The shortest interval of progress notifications to watches (etcd: `minWatchProgressInterval`).
 const PROGRESS_INTERVAL_MIN: Duration = Duration::from_millis(100);

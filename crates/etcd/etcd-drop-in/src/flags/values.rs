@@ -2,8 +2,8 @@
 
 use revoada_core::go_syntax::{parse_bool, parse_duration};
 
-use super::super::urls::{EtcdClientUrl, EtcdUrl};
 use super::table::{EtcdFlag, OBSOLETE};
+use crate::urls::{EtcdClientUrl, EtcdUrl};
 
 /// The features that have a gate in etcd 3.6.
 const FEATURES: &[&str] = &[

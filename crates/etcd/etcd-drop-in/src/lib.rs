@@ -1,5 +1,7 @@
 //! A drop-in replacement for etcd 3.6, with its flags, its log, its signals and its exit codes.
 
+#![warn(clippy::unwrap_used)]
+
 mod flags;
 mod log;
 mod notify;

@@ -18,7 +18,7 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
-use super::flags::{EtcdFlagValues, FlagError};
+use crate::flags::{EtcdFlagValues, FlagError};
 
 /// Installs the logger that the flags configure.
 ///
@@ -242,10 +242,7 @@ mod tests {
             (&object["level"], &object["msg"]),
             (&"info".into(), &"ready to \"serve\"".into())
         );
-        assert!(
-            object["caller"].as_str().unwrap().starts_with("etcd_member/log.rs:"),
-            "{line}"
-        );
+        assert!(object["caller"].as_str().unwrap().starts_with("src/log.rs:"), "{line}");
         let console = logged(true);
         let parts: Vec<&str> = console.trim_end().split('\t').collect();
         assert_eq!((parts[1], parts[3]), ("info", "ready to \"serve\""));

@@ -22,12 +22,12 @@ use revoada_net::random::random_bytes;
 use revoada_system::durable_file::{self, FileReaders};
 use tokio_util::sync::CancellationToken;
 
-use super::flags::FlagError;
-use super::notify;
-use super::parts::MemberParts;
-use super::settings::{EtcdListenUrl, EtcdServerSettings, MemberTlsSettings};
-use super::urls::{EtcdUrl, own_address};
-use super::wal::{self, WalFolderError};
+use crate::flags::FlagError;
+use crate::notify;
+use crate::parts::MemberParts;
+use crate::settings::{EtcdListenUrl, EtcdServerSettings, MemberTlsSettings};
+use crate::urls::{EtcdUrl, own_address};
+use crate::wal::{self, WalFolderError};
 
 /// The variable with the socket on which systemd waits for the readiness of a service.
 const NOTIFY_SOCKET: &str = "NOTIFY_SOCKET";
