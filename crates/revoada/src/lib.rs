@@ -14,8 +14,6 @@
 mod backends;
 mod cluster;
 mod faces;
-#[cfg(feature = "systemd")]
-mod machine_backend;
 pub mod pods;
 pub mod simulation;
 pub mod system;

@@ -6,9 +6,10 @@ use revoada_bridges::containers::{SupervisedSystemdBackend, SupervisedSystemdCon
 use revoada_core::declaration::{BackendSpec, ContainerRuntime, FaceSpec};
 use revoada_host::{BackendFailure, BackendPlace, OpenedBackend};
 
+use super::machine::BackendOpener;
+use super::pod_routes;
 use super::systemd::{ChosenSystemdBus, bus, of_machine};
-use crate::machine_backend::BackendOpener;
-use crate::{pods, system};
+use crate::system;
 
 /// Opens the Pods, or waits for another node that serves them.
 pub async fn open(
@@ -33,7 +34,7 @@ pub async fn open(
     });
     let store = Arc::new(of_machine(spec, &suffix, place, waits, open).await?);
     Ok(OpenedBackend {
-        routes: pods::routes(Arc::clone(&store)),
+        routes: pod_routes::routes(Arc::clone(&store)),
         store,
     })
 }

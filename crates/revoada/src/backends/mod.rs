@@ -7,6 +7,10 @@
 #[cfg(feature = "containers")]
 mod containers;
 #[cfg(feature = "systemd")]
+mod machine;
+#[cfg(feature = "containers")]
+mod pod_routes;
+#[cfg(feature = "systemd")]
 mod systemd;
 
 use std::collections::{BTreeSet, HashMap};

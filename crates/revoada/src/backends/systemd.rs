@@ -7,7 +7,7 @@ use revoada_core::declaration::{BackendSpec, FaceSpec};
 use revoada_host::{BackendFailure, BackendPlace, OpenedBackend};
 use revoada_store::StoreBackend;
 
-use crate::machine_backend::{self, BackendOpener, MachineBackend};
+use super::machine::{self, BackendOpener, MachineBackend};
 
 /// Opens the units, or waits for another node that serves them.
 pub async fn open(
@@ -76,7 +76,7 @@ pub async fn of_machine<B: StoreBackend + 'static>(
     open: BackendOpener<B>,
 ) -> Result<MachineBackend<B>, BackendFailure> {
     let kind = spec.kind();
-    let lock = machine_backend::lock_of(&format!("{kind}{what}"));
+    let lock = machine::lock_of(&format!("{kind}{what}"));
     MachineBackend::open(kind, &lock, &place.node, waits, open).await
 }
 
@@ -119,6 +119,6 @@ mod tests {
         bridges.close(&place("node-2").folder).await;
         by_another().await.unwrap();
         let what = bus(false, Some(&address)).suffix;
-        std::fs::remove_file(machine_backend::lock_of(&format!("{}{what}", BackendKind::SystemdDbus))).unwrap();
+        std::fs::remove_file(machine::lock_of(&format!("{}{what}", BackendKind::SystemdDbus))).unwrap();
     }
 }

@@ -1,4 +1,8 @@
-//! The routes of logs and commands.
+//! The routes of the logs of Pods, and of commands in them.
+//!
+//! Only a backend that runs containers supports them, so it brings these routes, and the native API does not know them.
+//! They are for operators, as all of the native API is. Rejected: another method in the trait of all backends, which
+//! one of eight could implement.
 
 use std::io;
 use std::pin::pin;
@@ -28,9 +32,9 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::process::{ChildStderr, ChildStdin, ChildStdout};
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::EXEC_PROTOCOL;
-use super::wire::{CHUNK_BYTES, Message, messages};
-use crate::machine_backend::MachineBackend;
+use super::machine::MachineBackend;
+use crate::pods::EXEC_PROTOCOL;
+use crate::pods::wire::{CHUNK_BYTES, Message, messages};
 
 /// The Pods of the machine, where this node serves them.
 type MachinePods = Arc<MachineBackend<SupervisedSystemdBackend>>;
