@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use axum::body::Body;
+use axum::extract::Request;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use bytes::Bytes;
@@ -11,6 +12,7 @@ use revoada_core::error::ErrorKind;
 use revoada_scheduler::{NamespacedName, WorkCommand, WorkId, WorkOutcome, WorkState};
 use revoada_store::access::{AccessControl, AuthenticatedCaller, CallerStanding};
 use revoada_store::audit::AuditTrail;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::sync::{RwLock, Semaphore};
 use tokio_util::task::AbortOnDropHandle;
@@ -269,4 +271,10 @@ pub(crate) fn parse_id(kind: &str, text: &str) -> Result<WorkId, NomadRefusal> {
         "" => Err(NomadRefusal::bad_request(format_args!("missing {kind} ID"))),
         _ => text.parse().map_err(invalid),
     }
+}
+
+/// Returns the answer of a node's agent; none after any failure.
+pub(crate) async fn ask<T: DeserializeOwned>(call: &NomadCall, node: WorkId, request: Request) -> Option<T> {
+    let response = call.cluster().ask_agent(node, request).await.ok()?;
+    serde_json::from_slice(&read_body(response.into_body(), BODY_BYTES_INLINE_MAX).await.ok()?).ok()
 }

@@ -15,9 +15,9 @@ use revoada_scheduler::{
 use tokio::sync::{RwLockReadGuard, RwLockWriteGuard};
 
 use crate::call::NomadCall;
+use crate::nomad::variables::reader_with_host_options;
 use crate::permission::NomadPermission;
 use crate::refusal::NomadRefusal;
-use crate::variables::reader_with_host_options;
 
 const BY_AUTO_REVERT: &str = ". That is its last stable version, which auto_revert would run again";
 const BY_VARIABLE: &str = ". The job's templates can read this variable";

@@ -29,6 +29,11 @@ pub(crate) fn merged(mut base: Value, more: Value) -> Value {
     base
 }
 
+/// Returns the name under which a variant is stored, which is Nomad's.
+pub(crate) fn word_of(variant: &impl serde::Serialize) -> Value {
+    serde_json::to_value(variant).unwrap_or_default()
+}
+
 /// Renders each value of a map.
 pub(crate) fn map_of<T>(map: &std::collections::BTreeMap<String, T>, render: &dyn Fn(&T) -> Value) -> Value {
     object_of(map.iter().map(|(name, item)| (name.as_str(), render(item))).collect())

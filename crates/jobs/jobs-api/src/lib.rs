@@ -9,45 +9,26 @@
 #[macro_use]
 mod json;
 
-mod acl;
-mod agent;
-mod allocations;
 mod call;
-mod client;
 mod cluster;
-mod deployments;
-mod event_stream;
 mod events;
-mod filter;
 mod host_access;
-mod job_changes;
-mod jobs;
 mod limits;
-mod listing;
 mod machine_checks;
-mod mirror_questions;
-mod mirrors;
-mod namespaces;
 mod network;
-mod nodes;
-mod one_off;
+mod nomad;
 mod permission;
 mod query;
 mod read;
 mod refusal;
-mod render;
 mod reports;
 mod routes;
-mod search;
 mod streams;
-mod submission;
 #[cfg(test)]
 mod tests;
 mod transfer_runner;
-mod transfers;
-mod variables;
 mod volumes;
 
 pub use cluster::{JobsCluster, JobsMember, JobsUnavailable, WorkFailure};
+pub use nomad::variables::{PrivilegedReader, reader_with_host_options};
 pub use routes::NomadApi;
-pub use variables::{PrivilegedReader, reader_with_host_options};

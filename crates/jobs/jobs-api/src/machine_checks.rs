@@ -12,9 +12,8 @@ use revoada_scheduler::{
 };
 use serde_json::json;
 
-use crate::call::{NomadAnswer, NomadCall, with_index};
+use crate::call::{NomadAnswer, NomadCall, ask, with_index};
 use crate::limits::{ENGINE_CHECK_WAIT_MAX, ENGINE_REPORT_WAIT_MAX, MACHINE_CHECKS_NODES_MAX, MACHINE_CHECKS_WAIT_MAX};
-use crate::mirror_questions::ask;
 use crate::permission::NomadPermission;
 use crate::refusal::NomadRefusal;
 
@@ -35,7 +34,7 @@ pub(crate) async fn list(call: &mut NomadCall) -> NomadAnswer {
         .await?;
     let (call, state) = (&*call, call.newest().await?);
     let nodes: Vec<&WorkNode> = match call.query.get("node") {
-        Some(name) => vec![crate::nodes::node_named(&state, name)?],
+        Some(name) => vec![crate::read::node_named(&state, name)?],
         None => state
             .all::<WorkNode>()
             .map(|node| &**node)

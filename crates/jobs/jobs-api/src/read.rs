@@ -10,8 +10,8 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::response::Response;
 use revoada_core::access::AccessVerb;
 use revoada_scheduler::{
-    Allocation, JobDeployment, JobEvaluation, JobRecord, JobVariable, NamespacedName, WorkId, WorkRecord, WorkState,
-    WorkTable,
+    Allocation, JobDeployment, JobEvaluation, JobRecord, JobVariable, NamespacedName, WorkId, WorkNode, WorkRecord,
+    WorkState, WorkTable,
 };
 use revoada_store::access::CallerStanding;
 use serde_json::Value;
@@ -121,6 +121,13 @@ pub(crate) fn record_in<'a, R: WorkRecord<Key = WorkId>>(
 ) -> Result<&'a Arc<R>, NomadRefusal> {
     let record = state.get::<R>(&parse_id(kind, text)?);
     record.ok_or_else(|| NomadRefusal::not_found(format_args!("{kind} not found")))
+}
+
+/// Returns the node with this name or id.
+pub(crate) fn node_named<'a>(state: &'a WorkState, name: &str) -> Result<&'a Arc<WorkNode>, NomadRefusal> {
+    let mut nodes = state.all::<WorkNode>().filter(|node| !node.purged);
+    let found = nodes.find(|node| node.name == name || node.id.short() == name || name.parse() == Ok(node.id));
+    found.ok_or_else(|| NomadRefusal::not_found(format_args!("there is no node {name:?}")))
 }
 
 impl ReadRoute {

@@ -20,21 +20,23 @@ use revoada_store::access::{AccessControl, AuthenticatedCaller};
 use revoada_store::audit::AuditTrail;
 use tokio::sync::{RwLock, Semaphore};
 
-use crate::agent::MembershipRequest;
 use crate::call::{AuditedChange, NomadAnswer, NomadCall, NomadServer};
-use crate::deployments::DeploymentAction;
 use crate::events::EventBuffer;
 use crate::limits::{REQUESTS_MAX, WORKERS_MAX};
-use crate::nodes::WorkNodeAction;
+use crate::nomad::agent::MembershipRequest;
+use crate::nomad::deployments::DeploymentAction;
+use crate::nomad::nodes::WorkNodeAction;
+use crate::nomad::{
+    acl, agent, allocations, client, deployments, event_stream, job_changes, jobs, namespaces, nodes, search,
+    submission, variables,
+};
 use crate::permission::{JOB_SCALE, JOBS};
 use crate::query::{NomadQuery, decoded};
 use crate::read::{ReadRoute, ReadSubject, ReadView};
 use crate::refusal::NomadRefusal;
 use crate::transfer_runner::TransferRunner;
-use crate::{
-    JobsCluster, acl, agent, allocations, client, deployments, event_stream, job_changes, jobs, mirrors, namespaces,
-    nodes, reports, search, submission, transfers, variables, volumes,
-};
+use crate::volumes::{self, mirrors, transfers};
+use crate::{JobsCluster, reports};
 
 /// The segments that may follow the id of a job.
 const JOB_SUFFIXES: [&str; 16] = [

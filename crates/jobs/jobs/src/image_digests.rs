@@ -8,7 +8,6 @@ use std::io;
 
 use async_trait::async_trait;
 use revoada_scheduler::{JobDocument, MetaEntry, RecordedImage, TaskGroup, TaskSpec};
-use serde_json::Value;
 
 use crate::image_names::image_of;
 

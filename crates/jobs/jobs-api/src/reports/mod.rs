@@ -61,7 +61,7 @@ fn time_text(time_ns: u64) -> String {
 
 /// Returns the name under which a variant is stored, which is Nomad's.
 fn word(variant: &impl serde::Serialize) -> String {
-    crate::render::word_of(variant).as_str().unwrap_or_default().to_owned()
+    crate::json::word_of(variant).as_str().unwrap_or_default().to_owned()
 }
 
 /// Returns a message of a task's event as the rest of a sentence. An abbreviation keeps its capitals.

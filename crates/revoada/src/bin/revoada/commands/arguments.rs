@@ -360,7 +360,7 @@ mod tests {
         let command = Arguments::command();
         let wanted = "up down node etcd kill pause resume start apply get list delete watch logs exec job status health \
                       history events members roles top kubeconfig certs promote demote drain quarantine restore check simulate \
-                      snapshot backup migrate chain upgrade recover drill bench key genesis completions man";
+                      snapshot backup migrate chain upgrade recover drill bench key cluster-file completions man";
         for name in wanted.split_whitespace() {
             assert!(command.find_subcommand(name).is_some(), "{name}");
         }

@@ -7,14 +7,14 @@ use revoada_core::access::AccessVerb;
 use revoada_core::error::ErrorKind;
 use revoada_scheduler::{JobDeployment, WorkCommand, WorkId};
 
+use super::job_changes::evaluation_fields;
+use super::listing::by_age;
+use super::{allocations, render};
 use crate::call::{AuditedChange, NomadAnswer, NomadCall, parse_id};
-use crate::job_changes::evaluation_fields;
 use crate::json::{RequestFields, merged};
-use crate::listing::by_age;
 use crate::permission::{JOBS, NomadPermission};
 use crate::read::{ReadView, record_in};
 use crate::refusal::NomadRefusal;
-use crate::{allocations, render};
 
 /// A change of a deployment.
 #[derive(Debug, Clone, Copy)]

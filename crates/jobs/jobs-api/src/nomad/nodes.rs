@@ -10,24 +10,17 @@ use revoada_scheduler::{JobRecord, NodeDrain, WorkCommand, WorkId, WorkNode, Wor
 use serde_json::Value;
 use serde_json::Value::Null;
 
+use super::listing::{ItemForm, by_age, by_name};
+use super::render;
 use crate::call::{AuditedChange, NomadAnswer, NomadCall, parse_id};
 use crate::json::{RequestFields, null_if_empty, strings_of};
-use crate::listing::{ItemForm, by_age, by_name};
 use crate::permission::NomadPermission;
 use crate::read::{ReadView, record_in};
 use crate::refusal::NomadRefusal;
-use crate::render;
 
 /// The pool that has every node.
 const ALL_POOL: &str = "all";
 const DEFAULT_POOL: &str = "default";
-
-/// Returns the node with this name or id.
-pub(crate) fn node_named<'a>(state: &'a WorkState, name: &str) -> Result<&'a Arc<WorkNode>, NomadRefusal> {
-    let mut nodes = state.all::<WorkNode>().filter(|node| !node.purged);
-    let found = nodes.find(|node| node.name == name || node.id.short() == name || name.parse() == Ok(node.id));
-    found.ok_or_else(|| NomadRefusal::not_found(format_args!("there is no node {name:?}")))
-}
 
 /// A change of a node.
 #[derive(Debug, Clone, Copy)]

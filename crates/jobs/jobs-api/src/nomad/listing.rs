@@ -8,8 +8,8 @@ use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use revoada_scheduler::{NamespacedName, RecordIndexes, WorkId};
 use serde_json::Value;
 
+use super::filter::ListFilter;
 use crate::call::{NomadAnswer, encode};
-use crate::filter::ListFilter;
 use crate::query::decoded;
 use crate::read::ReadView;
 use crate::refusal::{JSON, response_of};

@@ -1,5 +1,9 @@
 //! The routes of volumes, below `/v1/revoada/`, because Nomad's own are those of CSI.
 
+mod mirror_questions;
+pub(crate) mod mirrors;
+pub(crate) mod transfers;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -106,7 +110,7 @@ async fn answer(call: &NomadCall, state: &Arc<WorkState>, volumes: Vec<Arc<Volum
     summaries.sort_by(|a, b| (&a.namespace, &a.name, &a.node).cmp(&(&b.namespace, &b.name, &b.node)));
     if call.query.flag("sizes")? {
         add_sizes(call, &mut summaries).await;
-        crate::mirror_questions::add_progress(call, &mut summaries).await;
+        mirror_questions::add_progress(call, &mut summaries).await;
     }
     Ok(with_index(call.json(&json!(summaries)), state.index()))
 }

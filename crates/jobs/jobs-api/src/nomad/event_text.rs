@@ -3,9 +3,9 @@
 use revoada_scheduler::{NamespacedName, WorkId, WorkState};
 use serde_json::Value;
 
-use super::{EventSubject, WorkEvent};
-use crate::json::{null_if_empty, object_of};
-use crate::render::{self, word_of};
+use super::render;
+use crate::events::{EventSubject, WorkEvent};
+use crate::json::{null_if_empty, object_of, word_of};
 
 pub(crate) const NODE_TOPIC: &str = "Node";
 pub(crate) const JOB_TOPICS: [&str; 5] = ["Job", "Evaluation", "Deployment", "Allocation", "Service"];

@@ -14,13 +14,13 @@ use revoada_core::access::cluster_resource::NODES;
 use revoada_core::error::{ErrorChain, ErrorKind};
 use revoada_scheduler::{Allocation, WorkId, WorkNode, WorkNodeStatus};
 
+use super::{allocations, nodes, one_off};
 use crate::call::{AuditedChange, NomadAnswer, NomadCall, parse_id, read_body};
 use crate::limits::{AGENT_WAIT_MAX, BODY_BYTES_INLINE_MAX};
 use crate::permission::{JOB_EXEC, JOB_FILES, JOB_LOGS, JOBS, NomadPermission};
 use crate::read::with_read_headers;
 use crate::refusal::{ERROR_HEADER, JSON, NomadRefusal, PLAIN_TEXT, response_of};
 use crate::streams::{permission_lost, until_lost};
-use crate::{allocations, nodes, one_off};
 
 /// A route of an agent.
 #[derive(Debug, Clone, Copy)]

@@ -16,8 +16,8 @@ use revoada_scheduler::{
 
 use crate::call::{AuditedChange, NomadAnswer, NomadCall, parse_id};
 use crate::limits::AGENT_WAIT_MAX;
-use crate::nodes::node_named;
 use crate::permission::{NomadPermission, VOLUME_CONTENT, VOLUMES};
+use crate::read::node_named;
 use crate::refusal::{JSON, NomadRefusal, response_of};
 use crate::streams::{permission_lost, until_lost};
 use crate::transfer_runner::{TransferError, ask_about};

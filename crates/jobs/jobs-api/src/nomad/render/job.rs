@@ -6,8 +6,8 @@ use revoada_scheduler::{GroupDeployment, JobDeployment, JobEvaluation, JobRecord
 use serde_json::Value;
 use serde_json::Value::Null;
 
-use super::{with_indexes, word_of};
-use crate::json::{id_of, map_of, merged, null_if_empty, strings_of, time_of};
+use super::with_indexes;
+use crate::json::{id_of, map_of, merged, null_if_empty, strings_of, time_of, word_of};
 
 /// Returns the fields of a version that the server keeps.
 fn kept_fields(record: &JobRecord, version: &JobVersion) -> Value {

@@ -6,12 +6,12 @@ use revoada_scheduler::{Allocation, ClientStatus, DesiredStatus, JobDeployment, 
 use serde_json::Value;
 use serde_json::Value::Null;
 
+use super::listing::{ItemForm, by_age, by_name};
+use super::{allocations, deployments, render};
 use crate::call::NomadAnswer;
 use crate::json::{null_if_empty, object_of, strings_of};
-use crate::listing::{ItemForm, by_age, by_name};
 use crate::read::ReadView;
 use crate::refusal::NomadRefusal;
-use crate::{allocations, deployments, render};
 
 fn named_job(view: &ReadView) -> Result<(&Arc<JobRecord>, &Arc<JobVersion>), NomadRefusal> {
     let (key, state) = (view.key(), &view.state);

@@ -7,12 +7,12 @@ use revoada_scheduler::{JobNamespace, NamespacedName, WorkCommand};
 use serde_json::Value;
 use serde_json::Value::Null;
 
+use super::render::with_indexes;
 use crate::call::{AuditedChange, NomadAnswer, NomadCall, empty_response};
 use crate::json::{null_if_empty, strings_of};
 use crate::permission::NomadPermission;
 use crate::read::ReadView;
 use crate::refusal::NomadRefusal;
-use crate::render::with_indexes;
 
 fn render(namespace: &JobNamespace) -> Value {
     let fields = object! {

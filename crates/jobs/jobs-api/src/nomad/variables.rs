@@ -12,13 +12,13 @@ use revoada_core::error::ErrorKind;
 use revoada_scheduler::{JobRecord, JobSpec, JobVariable, JobVersion, NamespacedName, WorkCommand, WorkState};
 use serde_json::Value;
 
+use super::listing::by_name;
+use super::render::with_indexes;
 use crate::call::{AuditedChange, NomadAnswer, NomadCall, empty_response, with_index};
 use crate::json::{merged, strings_of};
-use crate::listing::by_name;
 use crate::permission::NomadPermission;
 use crate::read::ReadView;
 use crate::refusal::NomadRefusal;
-use crate::render::with_indexes;
 
 /// The path that every job of a namespace reads, and below which each job has its own.
 const JOBS_PATH: &str = "nomad/jobs";

@@ -23,8 +23,3 @@ pub(crate) fn with_indexes(fields: Value, indexes: RecordIndexes) -> Value {
         object! { CreateIndex: indexes.create, ModifyIndex: indexes.modify },
     )
 }
-
-/// Returns the name under which a variant is stored, which is Nomad's.
-pub(crate) fn word_of(variant: &impl serde::Serialize) -> Value {
-    serde_json::to_value(variant).unwrap_or_default()
-}

@@ -7,8 +7,8 @@ use revoada_scheduler::{
 use serde_json::Value;
 use serde_json::Value::Null;
 
-use super::{with_indexes, word_of};
-use crate::json::{empty_list, id_of, map_of, merged, null_if_empty, object_of, signed, strings_of, time_of};
+use super::with_indexes;
+use crate::json::{empty_list, id_of, map_of, merged, null_if_empty, object_of, signed, strings_of, time_of, word_of};
 
 /// The optional parts of a stub.
 #[derive(Debug, Clone, Copy)]

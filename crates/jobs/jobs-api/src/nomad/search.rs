@@ -9,13 +9,13 @@ use revoada_core::access::cluster_resource::NODES;
 use revoada_scheduler::{Allocation, JobDeployment, JobEvaluation, JobRecord, JobSpec, WorkId, WorkNode};
 use serde_json::Value;
 
+use super::{namespaces, nodes, variables};
 use crate::call::{NomadAnswer, NomadCall};
 use crate::json::{null_if_empty, object_of};
 use crate::limits::{FUZZY_MATCHES_MAX, PREFIX_MATCHES_MAX};
 use crate::permission::NomadPermission;
 use crate::read::{ReadView, with_read_headers};
 use crate::refusal::NomadRefusal;
-use crate::{namespaces, nodes, variables};
 
 const CONTEXTS: [&str; 11] = [
     "allocs",

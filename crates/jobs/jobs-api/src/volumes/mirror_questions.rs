@@ -6,16 +6,9 @@ use axum::body::Body;
 use axum::extract::Request;
 use futures::future::join_all;
 use revoada_scheduler::{CopyCondition, ResyncPercents, VolumeSummary, WorkId};
-use serde::de::DeserializeOwned;
 
-use crate::call::{NomadCall, read_body};
-use crate::limits::{BODY_BYTES_INLINE_MAX, VOLUME_SIZES_WAIT_MAX};
-
-/// Returns the answer of a node's agent; none after any failure.
-pub(crate) async fn ask<T: DeserializeOwned>(call: &NomadCall, node: WorkId, request: Request) -> Option<T> {
-    let response = call.cluster().ask_agent(node, request).await.ok()?;
-    serde_json::from_slice(&read_body(response.into_body(), BODY_BYTES_INLINE_MAX).await.ok()?).ok()
-}
+use crate::call::{NomadCall, ask};
+use crate::limits::VOLUME_SIZES_WAIT_MAX;
 
 /// Asks the writers of volumes how far their resyncs are.
 pub(crate) async fn add_progress(call: &NomadCall, summaries: &mut [VolumeSummary]) {

@@ -15,8 +15,9 @@ use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::event_text::{JOB_TOPICS, NODE_TOPIC};
 use crate::call::{NomadAnswer, NomadCall, parse_id};
-use crate::events::{EventBatch, JOB_TOPICS, KeptEvents, NODE_TOPIC, WorkEvent};
+use crate::events::{EventBatch, KeptEvents, WorkEvent};
 use crate::json::{merged, object_of, time_of};
 use crate::limits::{EVENT_TOPICS_MAX, EVENTS_PER_LINE_MAX, STREAM_HEARTBEAT};
 use crate::permission::NomadPermission;

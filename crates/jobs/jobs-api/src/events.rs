@@ -4,8 +4,6 @@
 //! persistent maps. Commits that follow each other faster than the recorder runs count as one. Rejected: events from the
 //! scheduler, which each of its rules would have to remember.
 
-mod describe;
-
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -15,12 +13,10 @@ use revoada_scheduler::{
 };
 use tokio::sync::watch;
 
-pub(crate) use describe::{JOB_TOPICS, NODE_TOPIC};
-
 use crate::limits::{EVENT_BATCHES_KEPT, EVENTS_KEPT};
 
 /// The record that an event is about.
-enum EventSubject {
+pub(crate) enum EventSubject {
     Job(Arc<JobRecord>, Arc<JobVersion>),
     Evaluation(Arc<JobEvaluation>),
     Deployment(Arc<JobDeployment>),
@@ -32,7 +28,7 @@ enum EventSubject {
 pub(crate) struct WorkEvent {
     /// Nomad's `Type`.
     pub kind: &'static str,
-    subject: EventSubject,
+    pub subject: EventSubject,
 }
 
 /// The events of one commit.

@@ -13,11 +13,10 @@ use revoada_scheduler::{
 };
 use serde_json::json;
 
-use crate::call::{AuditedChange, NomadAnswer, NomadCall, read_body};
+use crate::call::{AuditedChange, NomadAnswer, NomadCall, ask, read_body};
 use crate::limits::{BODY_BYTES_INLINE_MAX, IMAGE_VOLUMES_WAIT_MAX};
-use crate::mirror_questions::ask;
-use crate::nodes::node_named;
 use crate::permission::{NomadPermission, VOLUMES};
+use crate::read::node_named;
 use crate::refusal::NomadRefusal;
 use crate::volumes::audited;
 

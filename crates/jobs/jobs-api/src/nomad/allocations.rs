@@ -8,14 +8,15 @@ use revoada_core::access::AccessVerb;
 use revoada_scheduler::{Allocation, JobEvaluation, NamespaceService, WorkCommand};
 use serde_json::Value;
 
+use super::job_changes::evaluation_fields;
+use super::listing::{ItemForm, by_age};
+use super::render::{self, AllocationParts};
 use crate::call::{AuditedChange, NomadAnswer, NomadCall, parse_id};
-use crate::job_changes::evaluation_fields;
-use crate::listing::{ItemForm, by_age};
+use crate::json::word_of;
 use crate::permission::{JOBS, NomadPermission};
 use crate::query::ALL_NAMESPACES;
 use crate::read::{ReadView, record_in};
 use crate::refusal::NomadRefusal;
-use crate::render::{self, AllocationParts};
 
 /// Answers with the short form of allocations, Nomad's `AllocationListStub`.
 pub(crate) fn list_of(view: &ReadView, allocations: &mut dyn Iterator<Item = &Arc<Allocation>>) -> NomadAnswer {
@@ -63,7 +64,7 @@ pub(crate) fn evaluations(view: &ReadView) -> NomadAnswer {
     let evaluations = view.state.range::<JobEvaluation>(view.query.id_prefix()?);
     let evaluations = evaluations
         .filter(|one| view.lists(&one.job) && job.is_none_or(|job| job == one.job.name))
-        .filter(|one| status.is_none_or(|status| render::word_of(&one.status) == status))
+        .filter(|one| status.is_none_or(|status| word_of(&one.status) == status))
         .map(|one| (by_age(one.indexes, one.id), one));
     view.list(evaluations.collect(), &|one, _| render::evaluation(one))
 }

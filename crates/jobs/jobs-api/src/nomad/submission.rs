@@ -14,13 +14,14 @@ use revoada_scheduler::{
 use serde_json::Value;
 use serde_json::Value::Null;
 
+use super::job_changes::registration_fields;
+use super::{nodes, render};
 use crate::call::{AuditedChange, NomadAnswer, NomadCall, read_body, with_index};
-use crate::job_changes::registration_fields;
 use crate::json::{RequestFields, map_of, merged, null_if_empty, time_of};
 use crate::limits::JOB_BODY_BYTES_MAX;
 use crate::permission::{JOBS, NomadPermission};
 use crate::refusal::NomadRefusal;
-use crate::{mirrors, nodes, render};
+use crate::volumes::mirrors;
 
 const IMAGE_VOLUMES_BIND: &str = "from now on, a service whose image declares a volume stays on the node that has it; \
     `revoada volume list` shows them, and `x-revoada: { image_volumes: discard }` lets a service move without that data";

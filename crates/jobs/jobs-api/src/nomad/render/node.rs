@@ -5,8 +5,8 @@ use serde_json::Value;
 use serde_json::Value::Null;
 
 use super::allocation::resources;
-use super::{NOMAD_VERSION, with_indexes, word_of};
-use crate::json::{map_of, merged, null_if_empty, object_of, signed, strings_of, time_of};
+use super::{NOMAD_VERSION, with_indexes};
+use crate::json::{map_of, merged, null_if_empty, object_of, signed, strings_of, time_of, word_of};
 
 fn common_fields(node: &WorkNode) -> Value {
     let machine = &node.fingerprint;

@@ -12,12 +12,12 @@ use revoada_scheduler::{WorkCommand, WorkNode};
 use serde_json::Value;
 use serde_json::Value::Null;
 
+use super::render::NOMAD_VERSION;
 use crate::call::{AuditedChange, NomadAnswer, NomadCall, empty_response, with_index};
 use crate::json::{empty_list, object_of, time_of};
 use crate::permission::NomadPermission;
 use crate::read::ReadView;
 use crate::refusal::{NomadRefusal, response_of};
-use crate::render::NOMAD_VERSION;
 use crate::{JobsMember, JobsUnavailable};
 
 const PROMETHEUS_TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
