@@ -21,9 +21,9 @@ use tokio::time::Instant;
 
 use crate::confirm::confirm;
 use crate::failure::CliError;
-use crate::local::folder::LocalClusterFolder;
 use crate::local::machine::MachineFolders;
-use crate::local::record::LocalClusterRecord;
+use crate::local::trial::folder::LocalClusterFolder;
+use crate::local::trial::record::LocalClusterRecord;
 use crate::logins::{ActiveLogin, ClusterChoice, ClusterSource, ContextFolder, read_token};
 use crate::node_client::{NodeProbeFailure, on_one_line, options};
 use crate::output::{FormattedOutput, note};

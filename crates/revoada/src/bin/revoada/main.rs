@@ -37,8 +37,8 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 use commands::arguments::{self, Arguments, CliCommand, GlobalFlags, MACHINE_COMMANDS};
 use connect::CommandContext;
 use failure::{CliError, CommandOutcome};
-use local::folder::LocalClusterFolder;
 use local::machine::MachineFolders;
+use local::trial::folder::LocalClusterFolder;
 use logins::{ClusterChoice, ClusterVariables, ContextFolder, TargetFlags};
 use output::FormattedOutput;
 

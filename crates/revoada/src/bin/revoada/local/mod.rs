@@ -1,41 +1,30 @@
-//! The cluster that `up` made in one folder: where its parts are, which processes are its nodes.
-//!
-//! ```text
-//! DIR/cluster.json            the record of `up`: names, addresses, arguments; written last, so a folder that has it is complete
-//! DIR/genesis.json            the cluster file: the declaration and the initial members' keys
-//! DIR/token                   the operator's token (0600); the cluster file has its digest
-//! DIR/up.lock                 held while an `up` runs
-//! DIR/nodes/NAME/             config.yaml, node.key, node.pid, node.log, control.sock, http.crt, the node's data
-//! DIR/nodes/.removed/         folders of removed nodes, until `down --purge`
-//! ```
-//!
-//! Everything here a person can do by hand: a node is `revoada node --config DIR/nodes/NAME/config.yaml`. Rejected: a
-//! supervisor that stays and restarts nodes. A cluster that keeps its topology without one is the point.
+//! The nodes that run on this machine: its own (`machine`), those of the cluster of `up` (`trial`), and what both need.
 
-pub mod config;
-mod drop_in;
-pub mod folder;
-pub mod jobs;
-pub mod lock;
 pub mod machine;
-pub mod machine_start;
-pub mod make;
-pub mod members;
-mod ownership;
-pub mod pods;
 pub mod ports;
 #[expect(
     unsafe_code,
     reason = "a process is waited for by its descriptor, which tokio takes on trust"
 )]
 pub mod process;
-pub mod record;
-pub mod registry;
-pub mod removed;
-pub mod service;
 #[expect(
     unsafe_code,
     reason = "what runs between fork and exec cannot be checked by the compiler"
 )]
-pub mod start;
-pub mod token_input;
+pub mod spawn;
+pub mod tasks;
+pub mod trial;
+
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use crate::failure::CliError;
+
+/// Returns the absolute path of the folder `dir`, which need not exist.
+fn absolute_folder(dir: &Path) -> Result<PathBuf, CliError> {
+    let found = match fs::canonicalize(dir) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => std::path::absolute(dir),
+        found => found,
+    };
+    found.map_err(|error| CliError::file(format!("cannot use the folder {}", dir.display()), &error))
+}

@@ -19,7 +19,6 @@ use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
-use super::folder::LocalClusterFolder;
 use crate::failure::CliError;
 
 /// A node's process, while it lives.
@@ -32,14 +31,6 @@ pub struct LocalNodeProcess {
 }
 
 impl LocalNodeProcess {
-    /// The process of the node called `name`; none where none runs.
-    pub fn find(folder: &LocalClusterFolder, name: &str) -> Option<Self> {
-        let config = folder.config(name);
-        [folder.pid(name), folder.spawned(name)]
-            .iter()
-            .find_map(|file| Self::of_file(file, &config))
-    }
-
     /// The process whose pid is in `file`, if it is the node of `config`.
     pub fn of_file(file: &Path, config: &Path) -> Option<Self> {
         let launcher = Self::named_in(&ProgramFolder::of(file.parent()?).launcher_pid(), config);
@@ -157,17 +148,5 @@ mod tests {
         assert_eq!(of("revoada\0up\0--config=c\0"), None);
         assert_eq!(of("revoada\0node\0"), None);
         assert_eq!(of(""), None);
-    }
-
-    #[test]
-    fn a_pid_that_belongs_to_somebody_else_is_no_node() {
-        let dir = tempfile::tempdir().unwrap();
-        let folder = LocalClusterFolder::new(dir.path()).unwrap();
-        fs::create_dir_all(folder.node("node-1")).unwrap();
-        assert!(LocalNodeProcess::find(&folder, "node-1").is_none());
-        fs::write(folder.pid("node-1"), format!("{}\n", std::process::id())).unwrap();
-        assert!(LocalNodeProcess::find(&folder, "node-1").is_none());
-        fs::write(folder.pid("node-1"), "-1").unwrap();
-        assert!(LocalNodeProcess::find(&folder, "node-1").is_none());
     }
 }

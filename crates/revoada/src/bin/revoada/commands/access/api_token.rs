@@ -10,7 +10,7 @@ use serde_json::json;
 
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
-use crate::local::make::random_hex;
+use crate::local::trial::make::random_hex;
 
 /// Replaces the token, and writes the new one to `to`, or else to the file of the former.
 pub async fn rotate(context: &CommandContext, to: Option<PathBuf>, yes: bool) -> CommandOutcome {

@@ -15,7 +15,7 @@ use super::{check, declaration_file};
 use crate::commands::resources::files;
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
-use crate::local::make::random_hex;
+use crate::local::trial::make::random_hex;
 use crate::output::{OutputDevice, TextTable, note};
 
 /// Creates or shows a cluster file, for your own servers

@@ -8,10 +8,10 @@ use revoada_core::declaration::{
     ClusterDeclaration, DeclarationFinding, DeclarationValidation, DraftDeclaration, FindingSeverity,
     KubernetesServices,
 };
+use revoada_system::durable_file::folder_of;
 
 use super::check;
 use crate::failure::CliError;
-use crate::local::folder::folder_of;
 use crate::output::{OutputDevice, note};
 
 /// Returns a valid declaration, and prints its warnings.

@@ -13,7 +13,7 @@ use tokio::process::Command;
 use super::program_logs;
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
-use crate::local::record::LocalClusterRecord;
+use crate::local::trial::record::LocalClusterRecord;
 
 /// The unit that the docs create.
 const UNIT: &str = "revoada";

@@ -25,7 +25,7 @@ use crate::commands::trial::up;
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::local::machine::MachineFolders;
-use crate::local::machine_start::{NodeSighting, SLOW_WAIT};
+use crate::local::machine::start::{NodeSighting, SLOW_WAIT};
 use crate::local::ports;
 use crate::output::note;
 

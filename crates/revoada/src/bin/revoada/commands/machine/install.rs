@@ -15,8 +15,7 @@ use tokio::process::Command;
 use super::installation::Installation;
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
-use crate::local::machine::{CONFIG_FOLDER, DATA_FOLDER, MachineFolders};
-use crate::local::service;
+use crate::local::machine::{CONFIG_FOLDER, DATA_FOLDER, MachineFolders, service};
 use crate::output::note;
 
 /// Creates the system user, as the packages do.

@@ -14,8 +14,7 @@ use revoada_system::durable_file::{self, DurableFile, FileReaders};
 
 use crate::commands::arguments::Arguments;
 use crate::failure::CliError;
-use crate::local::machine::remove;
-use crate::local::service;
+use crate::local::machine::{remove, service};
 
 const NAME: &str = "revoada";
 

@@ -24,11 +24,11 @@ use super::init::{MachineArguments, NODE_PORT, move_listener, note_reboots};
 use crate::commands::cluster::kubernetes::setup;
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
+use crate::local::machine::removed::RemovedNodeConfig;
+use crate::local::machine::start::{NodeSighting, SLOW_WAIT, USUAL_WAIT};
+use crate::local::machine::token_input::{OpenedTokenInput, TokenInput};
 use crate::local::machine::{MachineFolders, NodeRemains, remove};
-use crate::local::machine_start::{NodeSighting, SLOW_WAIT, USUAL_WAIT};
 use crate::local::ports;
-use crate::local::removed::RemovedNodeConfig;
-use crate::local::token_input::{OpenedTokenInput, TokenInput};
 use crate::output::note;
 
 /// Adds this machine to a running cluster
@@ -123,7 +123,7 @@ pub async fn run(context: &CommandContext, arguments: &JoinArguments) -> Command
                 next.listen
             ));
             keep_settings(&folders, config)?;
-            crate::local::pods::clean_up(&folders).await?;
+            crate::local::machine::pods::clean_up(&folders).await?;
             // After a recovery it may have writes that the cluster lost.
             if let Some(path) = folders.delete_except_log()? {
                 note(format!(

@@ -15,8 +15,8 @@ use crate::commands::cluster::departure;
 use crate::confirm::confirm;
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
-use crate::local::machine::MachineFolders;
-use crate::local::{jobs, pods};
+use crate::local::machine::{MachineFolders, pods};
+use crate::local::tasks;
 use crate::node_client;
 
 /// Time limit for another node to replace this one.
@@ -114,7 +114,7 @@ pub async fn run(context: &CommandContext, arguments: &LeaveArguments) -> Comman
     folders.stop().await?;
     // Before the volumes that they use.
     pods::clean_up(&folders).await?;
-    jobs::end_tasks(folders.data(), true).await?;
+    tasks::end_tasks(folders.data(), true).await?;
     folders.delete()?;
     context.out.value(&json!({"left": name}), || match was_removed {
         true => format!("{name} has left the cluster\n"),

@@ -10,10 +10,11 @@ use serde_json::json;
 
 use crate::connect::{CommandContext, FoundLocalCluster};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
-use crate::local::folder::LocalClusterFolder;
-use crate::local::lock::UpLock;
 use crate::local::process::LocalNodeProcess;
-use crate::local::{jobs, make, start};
+use crate::local::tasks;
+use crate::local::trial::folder::LocalClusterFolder;
+use crate::local::trial::lock::UpLock;
+use crate::local::trial::{jobs, make, start};
 use crate::logins::forget_engine_logins;
 use crate::output::note;
 
@@ -56,7 +57,7 @@ pub async fn run(context: &CommandContext, arguments: &DownArguments) -> Command
     if arguments.purge {
         let other_system = other_system(&folder);
         for name in &names {
-            jobs::delete_volumes(&folder.node(name)).await?;
+            tasks::delete_volumes(&folder.node(name)).await?;
         }
         if let Some(backend) = other_system {
             note(format!(

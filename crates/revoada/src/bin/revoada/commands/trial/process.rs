@@ -17,10 +17,11 @@ use tokio::time::Instant;
 use crate::commands::apps::job;
 use crate::connect::{CommandContext, FoundLocalCluster};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
-use crate::local::folder::LocalClusterFolder;
 use crate::local::process::LocalNodeProcess;
-use crate::local::record::{LocalClusterRecord, NodeEntry};
-use crate::local::{jobs, start};
+use crate::local::trial::folder::LocalClusterFolder;
+use crate::local::trial::record::{LocalClusterRecord, NodeEntry};
+use crate::local::trial::start;
+use crate::local::{spawn, tasks};
 use crate::node_client::options;
 use crate::output::note;
 
@@ -73,10 +74,10 @@ pub fn running(
 pub async fn kill(context: &CommandContext, one: &LocalNodeArguments) -> CommandOutcome {
     let FoundLocalCluster { folder, record } = context.local()?;
     let process = running(&folder, &record, &one.node)?;
-    start::kill(&one.node, &process).await?;
+    spawn::kill(&one.node, &process).await?;
     let (node, at) = (record.node(&one.node)?, folder.node(&one.node));
     if node.jobs.is_some() || at.join(JobsConfig::FOLDER).exists() {
-        jobs::end_tasks(&at, false).await?;
+        tasks::end_tasks(&at, false).await?;
         let is_alone = record
             .nodes
             .iter()
@@ -167,7 +168,7 @@ pub async fn start_and_wait(
                 return Err(CliError::new(ErrorKind::Unavailable, message).hint("`revoada up --nodes N` adds nodes"));
             }
             let mut error = CliError::new(ErrorKind::Unavailable, format!("{name} exited immediately ({status})"));
-            error.failure.causes = start::log_tail(&folder.log(name));
+            error.failure.causes = spawn::log_tail(&folder.log(name));
             return Err(error.hint(format!("its log is {}", folder.log(name).display())));
         }
         match client.status().await {

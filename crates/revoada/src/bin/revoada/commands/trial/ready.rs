@@ -13,10 +13,10 @@ use tokio::time::Instant;
 use super::process::has_not_booted;
 use crate::connect::{CandidateNode, CommandContext, RespondingNode, probe};
 use crate::failure::CliError;
-use crate::local::folder::LocalClusterFolder;
 use crate::local::process::LocalNodeProcess;
-use crate::local::record::LocalClusterRecord;
-use crate::local::start::log_tail;
+use crate::local::spawn::log_tail;
+use crate::local::trial::folder::LocalClusterFolder;
+use crate::local::trial::record::LocalClusterRecord;
 use crate::node_client::{NodeProbeFailure, on_one_line, options};
 
 /// Time limit for a node to report why it could not start.

@@ -27,11 +27,11 @@ use crate::commands::cluster::{declaration_file, declare, role_request};
 use crate::confirm::confirm;
 use crate::connect::CommandContext;
 use crate::failure::CliError;
-use crate::local::folder::LocalClusterFolder;
 use crate::local::process::LocalNodeProcess;
-use crate::local::record::{LocalClusterRecord, NodeEntry};
-use crate::local::start::SpawnedNode;
-use crate::local::{jobs, members, start};
+use crate::local::trial::folder::LocalClusterFolder;
+use crate::local::trial::record::{LocalClusterRecord, NodeEntry};
+use crate::local::trial::start::SpawnedNode;
+use crate::local::trial::{jobs, members, start};
 use crate::output::note;
 
 /// Time limit for the cluster to follow one step: a node whose role has just changed may have to wait for a minute.

@@ -32,12 +32,13 @@ use crate::commands::cluster::{check, declaration_file};
 use crate::commands::interruption::Interruption;
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
-use crate::local::folder::LocalClusterFolder;
-use crate::local::lock::UpLock;
+use crate::local::ports;
 use crate::local::process::LocalNodeProcess;
-use crate::local::record::{LocalClusterRecord, NodeEntry};
-use crate::local::start::SpawnedNode;
-use crate::local::{config, jobs, make, members, ports, registry, start};
+use crate::local::trial::folder::LocalClusterFolder;
+use crate::local::trial::lock::UpLock;
+use crate::local::trial::record::{LocalClusterRecord, NodeEntry};
+use crate::local::trial::start::SpawnedNode;
+use crate::local::trial::{config, jobs, make, members, registry, start};
 use crate::output::{OutputFormat, note};
 
 const NODES_DEFAULT: usize = 5;

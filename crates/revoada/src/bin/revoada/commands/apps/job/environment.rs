@@ -15,11 +15,11 @@ use super::api;
 use super::runners::WorkRunners;
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
-use crate::local::folder::LocalClusterFolder;
-use crate::local::jobs;
 use crate::local::machine::MachineFolders;
 use crate::local::process::LocalNodeProcess;
-use crate::local::record::LocalClusterRecord;
+use crate::local::trial::folder::LocalClusterFolder;
+use crate::local::trial::jobs;
+use crate::local::trial::record::LocalClusterRecord;
 use crate::logins::read_token;
 use crate::output::{OutputDevice, note};
 

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use crate::connect::CandidateNode;
 use crate::failure::CliError;
-use crate::local::make::random_hex;
+use crate::local::trial::make::random_hex;
 
 /// The kind of the written resources.
 pub const KIND: &str = "Drill";

@@ -4,7 +4,15 @@
 //! everything is in DIR, and the node is a process in the background, as it is where no systemd runs. The configuration is
 //! written last: a machine that has it is complete, and anything less is completed by repeating the command.
 
-use std::fs::{self, OpenOptions};
+mod drop_in;
+mod ownership;
+pub mod pods;
+pub mod removed;
+pub mod service;
+pub mod start;
+pub mod token_input;
+
+use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
@@ -20,13 +28,12 @@ use revoada_mesh::identity;
 use revoada_system::durable_file::{self, FileReaders};
 use rustix::process::Signal;
 
-use super::folder::LocalClusterFolder;
 use super::process::LocalNodeProcess;
-use super::service::{self, UNIT};
-use super::{drop_in, ownership, start};
+use super::{absolute_folder, spawn};
 use crate::failure::CliError;
 use crate::node_client::{self, NodeProbeFailure};
 use crate::output::note;
+use service::UNIT;
 
 /// The folder of the configuration, unless `--dir` names another one.
 pub const CONFIG_FOLDER: &str = "/etc/revoada";
@@ -74,7 +81,7 @@ impl MachineFolders {
                 has_unit: service::is_available(),
             });
         };
-        let dir = LocalClusterFolder::new(dir)?.root().to_owned();
+        let dir = absolute_folder(dir)?;
         Ok(Self {
             config: dir.clone(),
             data: dir,
@@ -426,13 +433,13 @@ impl MachineFolders {
             }
             service::enable().await?;
         } else if self.process().is_none() {
-            spawned = Some(start::spawn_node(&self.config(), &self.data, &self.log())?);
+            spawned = Some(spawn::spawn_node(&self.config(), &self.data, &self.log())?);
         }
         self.wait_for_answer(spawned).await?;
         Ok(self.has_unit)
     }
 
-    pub(super) fn process(&self) -> Option<LocalNodeProcess> {
+    fn process(&self) -> Option<LocalNodeProcess> {
         LocalNodeProcess::of_file(&self.data.join("node.pid"), &self.config())
     }
 
@@ -450,7 +457,7 @@ impl MachineFolders {
         process.signal(Signal::TERM)?;
         process.signal(Signal::CONT)?;
         if !process.ended_within(STOP_LIMIT).await {
-            start::kill("the node", &process).await?;
+            spawn::kill("the node", &process).await?;
         }
         Ok(())
     }
@@ -615,15 +622,6 @@ fn sync_deletions(folder: &Path) -> Result<(), CliError> {
         }
         _ => Ok(()),
     }
-}
-
-/// Opens the log of a node that runs in the background.
-pub fn open_log(path: &Path) -> Result<fs::File, CliError> {
-    OpenOptions::new()
-        .append(true)
-        .create(true)
-        .open(path)
-        .map_err(|error| CliError::file(format!("cannot write {}", path.display()), &error))
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use revoada_mesh::identity;
 use crate::failure::CliError;
 use crate::output::note;
 
-use super::machine::MachineFolders;
+use super::MachineFolders;
 
 /// Stops the components and Pods of the node, which does not run, and removes its Pod network.
 pub async fn clean_up(folders: &MachineFolders) -> Result<(), CliError> {

@@ -15,9 +15,9 @@ use tokio::time::Instant;
 
 use super::folder::LocalClusterFolder;
 use super::jobs::running_pids;
-use super::ports;
 use super::record::{LocalClusterRecord, NodeEntry};
 use crate::failure::CliError;
+use crate::local::ports;
 use crate::output::note;
 
 /// The number of ports that are tried after the preferred one.

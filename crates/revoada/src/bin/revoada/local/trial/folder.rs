@@ -6,9 +6,8 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
-pub use revoada_system::durable_file::folder_of;
-
 use crate::failure::CliError;
+use crate::local::absolute_folder;
 
 /// The longest path of a Unix socket, in bytes: `sun_path` without its NUL (unix(7)).
 const SOCKET_PATH_BYTES_MAX: usize = 107;
@@ -22,11 +21,7 @@ pub struct LocalClusterFolder {
 impl LocalClusterFolder {
     /// The folder `dir`, which need not exist.
     pub fn new(dir: &Path) -> Result<Self, CliError> {
-        let found = match fs::canonicalize(dir) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => std::path::absolute(dir),
-            found => found,
-        };
-        let root = found.map_err(|error| CliError::file(format!("cannot use the folder {}", dir.display()), &error))?;
+        let root = absolute_folder(dir)?;
         Ok(Self { root })
     }
 

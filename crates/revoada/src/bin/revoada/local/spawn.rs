@@ -1,26 +1,19 @@
-//! Starting and stopping the processes of nodes.
+//! The process of a node in the background: its start, its kill and its log.
 
 use std::ffi::OsString;
-use std::fs;
+use std::fs::{self, OpenOptions};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
 use revoada_core::error::ErrorKind;
-use revoada_system::durable_file::{self, FileReaders};
 use rustix::process::Signal;
 use tokio::process::{Child, Command};
 
-use super::folder::LocalClusterFolder;
-use super::machine::open_log;
 use super::process::LocalNodeProcess;
-use super::record::{LocalClusterRecord, NodeEntry};
-use super::{config, ports};
 use crate::failure::CliError;
 
-/// Time limit for a node to stop gracefully, before it is killed.
-const STOP_LIMIT: Duration = Duration::from_secs(10);
 /// Time limit for a killed process to exit.
 const KILL_LIMIT: Duration = Duration::from_secs(10);
 /// Number of bytes at the end of a log from which its last lines are taken.
@@ -30,34 +23,6 @@ const LOG_TAIL_LINES: usize = 5;
 
 /// The variable by which `kubectl`, and a bridge to a Kubernetes, find their kubeconfig.
 const KUBECONFIG: &str = "KUBECONFIG";
-
-/// The process of a node that this command has started.
-#[derive(Debug)]
-pub struct SpawnedNode {
-    pub name: String,
-    pub child: Child,
-}
-
-/// Starts the process of a node that does not run; see [`spawn_node`].
-pub fn start(folder: &LocalClusterFolder, record: &LocalClusterRecord, node: &NodeEntry) -> Result<Child, CliError> {
-    for address in node.listeners() {
-        ports::check_free(&node.name, address)?;
-    }
-    folder.prepare_sockets(&node.name)?;
-    config::write(folder, record, node)?;
-    let child = spawn_node(
-        &folder.config(&node.name),
-        &folder.node(&node.name),
-        &folder.log(&node.name),
-    )?;
-    if let Some(pid) = child.id() {
-        // The node writes it down itself when it begins; until then it can be found by this.
-        let path = folder.spawned(&node.name);
-        durable_file::write(&path, format!("{pid}\n").as_bytes(), FileReaders::Owner)
-            .map_err(|error| CliError::file(format!("cannot write {}", path.display()), &error))?;
-    }
-    Ok(child)
-}
 
 /// Starts the process of a node with this configuration, in the folder `at`.
 ///
@@ -118,31 +83,6 @@ fn enter_own_session() -> io::Result<()> {
     }
 }
 
-/// Stops nodes gracefully: signals all of them, waits, and kills those that take too long. Returns the names of the
-/// killed ones.
-pub async fn stop(folder: &LocalClusterFolder, names: &[&str]) -> Result<Vec<String>, CliError> {
-    let running: Vec<(&str, LocalNodeProcess)> = names
-        .iter()
-        .filter_map(|name| Some((*name, LocalNodeProcess::find(folder, name)?)))
-        .collect();
-    for (_, process) in &running {
-        process.signal(Signal::TERM)?;
-        // A paused node handles the signal when it continues.
-        process.signal(Signal::CONT)?;
-    }
-    let deadline = tokio::time::Instant::now() + STOP_LIMIT;
-    let mut killed = Vec::new();
-    for (name, process) in running {
-        let left = deadline.saturating_duration_since(tokio::time::Instant::now());
-        if !process.ended_within(left).await {
-            kill(name, &process).await?;
-            killed.push(name.to_owned());
-        }
-        forget(folder, name);
-    }
-    Ok(killed)
-}
-
 /// Kills a process and waits until it is gone.
 pub async fn kill(name: &str, process: &LocalNodeProcess) -> Result<(), CliError> {
     process.signal(Signal::KILL)?;
@@ -153,12 +93,13 @@ pub async fn kill(name: &str, process: &LocalNodeProcess) -> Result<(), CliError
     Err(CliError::new(ErrorKind::Unavailable, message))
 }
 
-/// Deletes the recorded pid of a process that has exited. The node's own pid file is its lock, and stays.
-fn forget(folder: &LocalClusterFolder, name: &str) {
-    if LocalNodeProcess::find(folder, name).is_none() {
-        // A file that stays is recognised as stale.
-        let _ = fs::remove_file(folder.spawned(name));
-    }
+/// Opens the log of a node that runs in the background.
+fn open_log(path: &Path) -> Result<fs::File, CliError> {
+    OpenOptions::new()
+        .append(true)
+        .create(true)
+        .open(path)
+        .map_err(|error| CliError::file(format!("cannot write {}", path.display()), &error))
 }
 
 /// The last lines that a node wrote.
@@ -187,12 +128,11 @@ mod tests {
     #[test]
     fn the_tail_of_a_log_is_its_last_lines() {
         let dir = tempfile::tempdir().unwrap();
-        let folder = LocalClusterFolder::new(dir.path()).unwrap();
-        assert!(log_tail(&folder.log("node-1")).is_empty());
-        fs::create_dir_all(folder.node("node-1")).unwrap();
+        let log = dir.path().join("node.log");
+        assert!(log_tail(&log).is_empty());
         let lines: Vec<String> = (0..5000).map(|n| format!("line {n}\n\n")).collect();
-        fs::write(folder.log("node-1"), lines.concat()).unwrap();
-        assert_eq!(log_tail(&folder.log("node-1"))[0], "line 4995");
-        assert_eq!(log_tail(&folder.log("node-1")).len(), 5);
+        fs::write(&log, lines.concat()).unwrap();
+        assert_eq!(log_tail(&log)[0], "line 4995");
+        assert_eq!(log_tail(&log).len(), 5);
     }
 }

@@ -22,8 +22,9 @@ use revoada_system::durable_file::{self, FileReaders, sync_folder};
 
 use super::folder::LocalClusterFolder;
 use super::record::{LocalClusterRecord, NodeEntry};
-use super::{config, jobs, ports};
+use super::{config, jobs};
 use crate::failure::CliError;
+use crate::local::ports;
 
 /// The parts of a cluster besides its record, in the order in which they move.
 const PARTS: [&str; 3] = ["genesis.json", "token", "nodes"];

@@ -13,24 +13,24 @@ use revoada_core::systemd_syntax::command_line;
 use revoada_system::durable_file::{self, FileReaders};
 use tokio::process::Command;
 
-use super::machine::remove;
+use super::remove;
 use crate::failure::CliError;
 use crate::output::note;
 
 /// The name of the unit.
 pub const UNIT: &str = "revoada.service";
 /// The unit, without the path of the program.
-const TEMPLATE: &str = include_str!("../../../../packaging/revoada.service");
+const TEMPLATE: &str = include_str!("../../../../../packaging/revoada.service");
 /// The unit that `init` and `join` of the last release have written.
-const FORMER_TEMPLATE: &str = include_str!("../../../../packaging/revoada-0.8.0.service");
+const FORMER_TEMPLATE: &str = include_str!("../../../../../packaging/revoada-0.8.0.service");
 const PROGRAM: &str = "@PROGRAM@";
 /// The files that belong beside the unit, with their content. A folder whose name ends in a dash before the unit's type
 /// has drop-ins for all units with that prefix (systemd.unit(5)).
 const COMPANIONS: [(&str, &str); 2] = [
-    ("revoada.slice", include_str!("../../../../packaging/revoada.slice")),
+    ("revoada.slice", include_str!("../../../../../packaging/revoada.slice")),
     (
         "libpod-.scope.d/10-revoada.conf",
-        include_str!("../../../../packaging/podman-scopes.conf"),
+        include_str!("../../../../../packaging/podman-scopes.conf"),
     ),
 ];
 /// This folder exists where systemd runs (sd_booted(3)).

@@ -16,10 +16,10 @@ use revoada_system::durable_file::{self, FileReaders, sync_folder};
 
 use super::folder::LocalClusterFolder;
 use super::make::make_key;
-use super::ports;
-use super::process::LocalNodeProcess;
 use super::record::{LocalClusterRecord, NodeEntry};
 use crate::failure::CliError;
+use crate::local::ports;
+use crate::local::process::LocalNodeProcess;
 
 /// Number of listeners that a node has at most.
 const LISTENERS_MAX: usize = 6;

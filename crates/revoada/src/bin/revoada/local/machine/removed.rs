@@ -12,7 +12,7 @@ use revoada_core::error::ErrorKind;
 use revoada_core::resource::decode_text;
 use revoada_system::durable_file::FileReaders;
 
-use super::machine::{MachineFolders, remove};
+use super::{MachineFolders, remove};
 use crate::failure::CliError;
 
 /// The copy of the configuration that this machine had in one cluster.

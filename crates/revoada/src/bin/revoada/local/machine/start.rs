@@ -11,10 +11,10 @@ use revoada_core::roles::MemberLiveness;
 use tokio::process::Child;
 use tokio::time::{Instant, sleep};
 
-use super::machine::MachineFolders;
+use super::MachineFolders;
 use super::service::{self, UNIT};
-use super::start;
 use crate::failure::CliError;
+use crate::local::spawn;
 use crate::output::note;
 
 /// Time after which a wait is announced.
@@ -98,7 +98,7 @@ impl MachineFolders {
             let exited = spawned.as_mut().and_then(|child| child.try_wait().ok()?);
             if exited.is_some() || self.was_removed() {
                 let mut error = CliError::new(ErrorKind::Unavailable, "the node of this machine has exited");
-                error.failure.causes = start::log_tail(&self.log());
+                error.failure.causes = spawn::log_tail(&self.log());
                 return Err(error);
             }
             let waited = wait.began.elapsed();

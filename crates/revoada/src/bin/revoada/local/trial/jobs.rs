@@ -1,21 +1,20 @@
-//! The jobs of nodes on this machine: their addresses for Nomad's API, and the tasks that outlive their processes.
+//! The jobs of the cluster's nodes: their addresses for Nomad's API, and the tasks that outlive their processes.
 //!
 //! Each node of `up` has an address of its own, and all share one more, which is `NOMAD_ADDR`: it keeps working when a node is
 //! killed. Rejected: printing the first node's address.
 
 use std::net::SocketAddr;
-use std::path::Path;
 
 use futures::future::join_all;
 use revoada::node::config::{JobsConfig, NodeConfig};
-use revoada_core::error::ErrorKind;
 use revoada_system::socket_table;
 
 use super::folder::LocalClusterFolder;
-use super::ports;
-use super::process::LocalNodeProcess;
 use super::record::{LocalClusterRecord, NodeEntry};
 use crate::failure::CliError;
+use crate::local::ports;
+use crate::local::process::LocalNodeProcess;
+use crate::local::tasks::end_tasks;
 
 /// Returns the processes of the nodes that run.
 pub fn running_pids(folder: &LocalClusterFolder, record: &LocalClusterRecord) -> Vec<u32> {
@@ -57,31 +56,6 @@ pub fn served_address(folder: &LocalClusterFolder, record: &LocalClusterRecord) 
     let pids = running_pids(folder, record);
     let mut all = shared.chain(configs.iter().filter_map(|config| config.listen));
     all.find(|address| socket_table::listens_on(&pids, address.port()))
-}
-
-/// Ends the tasks of the node with this folder, which does not run: as their jobs say if `gently`, otherwise at once.
-pub async fn end_tasks(node: &Path, gently: bool) -> Result<(), CliError> {
-    let released = revoada_floating::end_keeper(&node.join(revoada_floating::FLOATING_FOLDER)).await;
-    released
-        .map_err(|error| CliError::because(ErrorKind::Unavailable, "cannot give up the floating address", &error))?;
-    revoada_ingress::serving::end_processes(node, gently).await;
-    let folder = node.join(JobsConfig::FOLDER);
-    let message = format!("cannot stop the tasks in {}", folder.display());
-    let ended = tokio::task::spawn_blocking(move || revoada_agent::kill_tasks(&folder, gently)).await;
-    match ended.unwrap_or_else(|error| Err(error.into())) {
-        Ok(_) => Ok(()),
-        Err(error) => Err(CliError::because(ErrorKind::Unavailable, message, &error)),
-    }
-}
-
-/// Deletes the named volumes of the node with this folder, whose tasks have ended.
-pub async fn delete_volumes(node: &Path) -> Result<(), CliError> {
-    let folder = node.join(JobsConfig::FOLDER);
-    let message = format!("cannot delete the named volumes of the node in {}", node.display());
-    let deleted = tokio::task::spawn_blocking(move || revoada_agent::delete_volumes(&folder)).await;
-    deleted
-        .unwrap_or_else(|error| Err(error.into()))
-        .map_err(|error| CliError::because(ErrorKind::Unavailable, message, &error))
 }
 
 /// Ends the tasks of these nodes gently, all at once.
