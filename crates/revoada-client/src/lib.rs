@@ -7,7 +7,7 @@
 //! Rejected: an HTTP client library (reqwest). It hides whether a request was sent before it failed, which is the
 //! difference between `unavailable` and `outcome-unknown`, and it does not speak over Unix sockets.
 //!
-//! The server (`revoada-faces`) takes the messages from here, so that both sides have one definition.
+//! The server (`revoada-api`) takes the messages from here, so that both sides have one definition.
 
 #![warn(clippy::unwrap_used)]
 

@@ -61,7 +61,7 @@ async fn execute(calls: &PageCalls, action: &PageAction) -> Result<String, Failu
         PageAction::RestartJob(job) => restart_job(calls, job).await,
         PageAction::RestartAllocation(job, id) => {
             restart_allocation(calls, job, id).await?;
-            Ok("Restarted 1 allocation.".to_owned())
+            Ok("Restarted 1 replica.".to_owned())
         }
         PageAction::RollBack { job, from, to } => {
             rollback_target(calls, job, *from, *to).await?;
@@ -189,20 +189,20 @@ async fn restart_job(calls: &PageCalls, job: &JobAddress) -> Result<String, Fail
     let mut running: Vec<Allocation> = calls.read(&job.path(&["allocations"]).build()).await?;
     running.retain(|one| one.is_running() && one.is_desired());
     if running.is_empty() {
-        let message = format!("nothing was restarted: no allocation of {} is running", job.name);
+        let message = format!("nothing was restarted: no replica of {} is running", job.name);
         return Err(Failure::new(ErrorKind::NotFound, message));
     }
     for (done, one) in running.iter().enumerate() {
         if let Err(mut failure) = restart_allocation(calls, job, &one.id).await {
             failure
                 .causes
-                .push(format!("{done} of {} allocations were restarted", running.len()));
+                .push(format!("{done} of {} replicas were restarted", running.len()));
             return Err(failure);
         }
     }
     Ok(format!(
         "Restarted {}.",
-        counted(running.len() as u64, "allocation", "allocations")
+        counted(running.len() as u64, "replica", "replicas")
     ))
 }
 

@@ -120,7 +120,7 @@ impl PageAction {
         match self {
             Self::Node(_, node) => node.clone(),
             Self::StopJob(job) | Self::RestartJob(job) => format!("the job {}", job.name),
-            Self::RestartAllocation(job, id) => format!("the allocation {} of {}", id.get(..8).unwrap_or(id), job.name),
+            Self::RestartAllocation(job, id) => format!("the replica {} of {}", id.get(..8).unwrap_or(id), job.name),
             Self::RollBack { job, to, .. } => format!("{} to version {to}", job.name),
             Self::Undo(of, _) => format!("the last change of {of}"),
             Self::Delete(of, _) => of.to_string(),

@@ -242,15 +242,15 @@ async fn allocations(visit: &PageVisit, dying: &BTreeSet<&str>, keeps_quorum: bo
     let lost = all.iter().filter(|one| dying.contains(one.node_name.as_str()));
     let jobs: BTreeSet<&str> = lost.clone().map(|one| one.job_id.as_str()).collect();
     if jobs.is_empty() {
-        return Some("No allocation runs there.".to_owned());
+        return Some("No replica runs there.".to_owned());
     }
     let jobs: Vec<String> = jobs.into_iter().map(str::to_owned).collect();
     let then = match keeps_quorum {
         true => {
             "Other nodes take over if they have capacity, except for system jobs and groups with data on the failed nodes"
         }
-        false => "Nothing replaces allocations without a quorum",
+        false => "Nothing replaces replicas without a quorum",
     };
-    let count = counted(lost.count() as u64, "allocation", "allocations");
+    let count = counted(lost.count() as u64, "replica", "replicas");
     Some(format!("{count} of {} would be lost. {then}.", listed(&jobs)))
 }

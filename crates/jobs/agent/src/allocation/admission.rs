@@ -179,7 +179,7 @@ impl AllocationRunner {
         if !self.read(&|board| board.progress.has_succeeded) {
             let orphans = if self.is_sticky() { self.orphans() } else { Vec::new() };
             for previous in self.predecessor().into_iter().chain(orphans) {
-                self.wait_for(&previous, "previous alloc").await;
+                self.wait_for(&previous, "the previous replica").await;
                 if self.is_sticky() && previous.read(&|board| board.progress.is_over) && self.take_data(&previous).await
                 {
                     break;
@@ -202,7 +202,10 @@ impl AllocationRunner {
                 had_data
             }
             Err(error) => {
-                let message = format!("cannot take over the data of alloc {}: {error}", previous.id.short());
+                let message = format!(
+                    "cannot take over the data of the replica {}: {error}",
+                    previous.id.short()
+                );
                 let mut failure = event("Setup Failure", &message);
                 failure.fails_task = true;
                 self.change(&mut |board| board.note_all(&failure));
@@ -221,7 +224,7 @@ impl AllocationRunner {
         let is_own = |other: &AllocatedPort| context.allocation.ports.iter().any(|port| port.collides_with(other));
         for other in self.agent.all_runners().iter().filter(|other| other.id != self.id) {
             if other.context().allocation.ports.iter().any(is_own) {
-                self.wait_for(other, "the port of alloc").await;
+                self.wait_for(other, "the port of the replica").await;
             }
         }
         let mut assignments = self.agent.assignment.subscribe();

@@ -223,7 +223,7 @@ impl NodeMirrors {
                 }
                 Some((copy, None)) => return self.bind(copy).await,
                 Some((_, Some(obstacle))) => obstacle,
-                None => "the leader has not given it to this allocation".to_owned(),
+                None => "the leader has not given it to this replica".to_owned(),
             };
             let is_silent = tokio::time::Instant::now() < silent_until;
             if !is_silent && said != obstacle {

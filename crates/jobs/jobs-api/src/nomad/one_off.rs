@@ -37,7 +37,7 @@ fn check_ended(state: &WorkState, allocation: &Allocation) -> Result<(), NomadRe
         return Ok(());
     };
     Err(NomadRefusal::not_found(format_args!(
-        "the allocation {} has ended, and {reason}: start the service first",
+        "the replica {} has ended, and {reason}: start the service first",
         allocation.name()
     )))
 }

@@ -142,7 +142,7 @@ impl LeaderUpkeep {
                     _ if self.term.settings.role == AgentRole::Volumes => {
                         tracing::debug!("the agent of {name} is not responding");
                     }
-                    WorkNodeStatus::Down => tracing::warn!("{name} is down: its allocations are lost"),
+                    WorkNodeStatus::Down => tracing::warn!("{name} is down: its replicas are lost"),
                     _ if allocations.all(|one| one.state.status.is_terminal()) => {
                         tracing::info!("the process of {name} is not responding");
                     }

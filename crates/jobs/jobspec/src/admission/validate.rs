@@ -41,7 +41,7 @@ pub(super) fn check_job(job: &JobSpec, whole: &Value, target: JobTarget<'_>, fou
     let total: u64 = job.task_groups.iter().map(|group| u64::from(group.count)).sum();
     found.require(
         total <= u64::from(JOB_ALLOCATIONS_MAX),
-        format_args!("Job asks for {total} allocations, and the limit is {JOB_ALLOCATIONS_MAX}; lower count"),
+        format_args!("Job asks for {total} replicas, and the limit is {JOB_ALLOCATIONS_MAX}; lower count"),
     );
     if let Some(problem) = revoada_scheduler::mirror_count_refusal(job) {
         return found.refuse(format_args!("{problem}"));
@@ -350,7 +350,7 @@ fn check_ignored(group: &TaskGroup, fields: &Value, found: &mut JobFindings) {
     }
     if group.ephemeral_disk.migrate {
         found.warn(format_args!(
-            "Group {name:?}: migrate copies no data; the allocation stays on its node, as with sticky"
+            "Group {name:?}: migrate copies no data; the replica stays on its node, as with sticky"
         ));
     }
     if let Some(least) = fields["Scaling"]["Min"].as_u64() {
@@ -393,9 +393,7 @@ fn check_policies(group: &TaskGroup, job: &JobSpec, found: &mut JobFindings) {
         check_update(update, found);
         found.require(
             update.canary == 0 || !job.is_exclusive(group),
-            format_args!(
-                "An exclusive group cannot have canaries, which run beside the old allocations; set canary = 0"
-            ),
+            format_args!("An exclusive group cannot have canaries, which run beside the old replicas; set canary = 0"),
         );
         found.require(
             update.canary == 0 || !group.volumes.values().any(|volume| volume.per_alloc),

@@ -280,7 +280,7 @@ impl WorkState {
         {
             "wait for it to finish or stop it"
         } else {
-            "wait until its allocations have stopped or their leases have expired"
+            "wait until its replicas have stopped or their leases have expired"
         };
         Err(WorkRefused::Invalid(format!(
             "job {:?} is or was exclusive and its launch {:?} may still run; {advice}, then try again",

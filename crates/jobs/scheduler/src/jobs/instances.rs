@@ -458,7 +458,7 @@ impl JobPass<'_> {
         self.waiting.entry(group.to_owned()).or_insert_with(|| {
             let end = if blocker.exclusive { "its lease has expired" } else { "is down" };
             let sentence = format!(
-                "waits for the end of allocation {} on node {}, which may still run; it starts by itself when that node \
+                "waits for the end of the replica {} on node {}, which may still run; it starts by itself when that node \
                  reports the end or {end}",
                 blocker.id.short(),
                 blocker.node_name,

@@ -40,7 +40,7 @@ fn check_size(job: &JobSpec) -> Result<(), WorkRefused> {
     );
     if total > most.into() {
         let message = format!(
-            "job {:?} asks for {total} allocations, and the limit is {most}; split it into several jobs",
+            "job {:?} asks for {total} replicas, and the limit is {most}; split it into several jobs",
             job.id
         );
         return Err(WorkRefused::Invalid(message));

@@ -38,7 +38,7 @@ async fn a_pod_from_before_the_switch_runs_only_when_it_is_applied_again() {
 
     let unknown = rig.command(0, &["logs", "pod/old", "--alloc", "zzz"]).output().unwrap();
     let message = String::from_utf8_lossy(&unknown.stderr);
-    assert!(message.contains("has no allocation \"zzz\""), "{unknown:?}");
+    assert!(message.contains("has no replica \"zzz\""), "{unknown:?}");
     // The watch is refused after its warning, because that revision does not exist yet.
     let watch = rig.command(0, &["watch", "job", "--from", "1000000"]).output().unwrap();
     assert!(

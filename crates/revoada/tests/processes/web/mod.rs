@@ -169,7 +169,7 @@ async fn reads_a_log(rig: &WebRig) {
         .yields("return document.querySelector('#allocations .node a').textContent")
         .await;
     rig.open(&format!("/ui/?dies={}", node.as_str().unwrap())).await;
-    browser.shows("#outage", "1 allocation of clock").await;
+    browser.shows("#outage", "1 replica of clock").await;
     // The audit log records changes of jobs only in a cluster with users.
     rig.run("token create --as bob --role view");
     rig.open("/ui/job?name=clock").await;

@@ -30,7 +30,7 @@ pub struct OfPod {
     /// Group of the job
     #[arg(long, value_name = "NAME")]
     pub group: Option<String>,
-    /// Allocation of the job, by id prefix
+    /// Replica of the job, by id prefix
     #[arg(long, value_name = "ID")]
     pub alloc: Option<String>,
     /// Namespace of the job or the Pod [default: default]

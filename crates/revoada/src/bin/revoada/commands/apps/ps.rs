@@ -19,7 +19,7 @@ use crate::output::{OutputFormat, TableCell, TextTable, note, printable};
 Examples:
   revoada ps
   revoada ps shop               only the services of the job shop
-  revoada ps -A -o wide         all namespaces, with images and allocations
+  revoada ps -A -o wide         all namespaces, with ids and images
   revoada ps -o json
 
 A row is one replica of a service, which Nomad calls an allocation of a group.
@@ -150,7 +150,7 @@ fn table(rows: &[ServiceRow<'_>], with_namespaces: bool, is_wide: bool) -> TextT
         "MEMORY",
         "ADDRESS",
     ];
-    let wide = ["ALLOC", "VERSION", "IMAGE"].into_iter().filter(|_| is_wide);
+    let wide = ["ID", "VERSION", "IMAGE"].into_iter().filter(|_| is_wide);
     let skipped = usize::from(!with_namespaces);
     let mut table = TextTable::new(&usual.into_iter().chain(wide).skip(skipped).collect::<Vec<_>>());
     for ServiceRow {

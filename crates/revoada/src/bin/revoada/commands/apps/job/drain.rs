@@ -123,7 +123,7 @@ pub async fn note_allocations(context: &CommandContext, node: &str) -> Vec<Stayi
         note_remedies(context);
     }
     if !progress.left.is_empty() && !context.out.is_json() {
-        let left = counted(progress.left.len() as u64, "allocation", "allocations");
+        let left = counted(progress.left.len() as u64, "replica", "replicas");
         note(format!(
             "{node} still runs {left}: pass --wait to wait for the scheduler"
         ));
@@ -161,11 +161,11 @@ pub async fn wait_until_empty(context: &CommandContext, node: &str) -> Result<Ve
                     .left
                     .iter()
                     .filter(|name| !reported.contains(*name) && !context.out.is_json());
-                new.for_each(|name| note(format!("waiting for the allocation {}", printable(name))));
+                new.for_each(|name| note(format!("waiting for the replica {}", printable(name))));
                 reported = progress.left;
             }
             Err(error) if error.kind() == ErrorKind::Denied => {
-                note("warning: you may not read the scheduler's nodes, so this command has not waited for allocations");
+                note("warning: you may not read the scheduler's nodes, so this command has not waited for replicas");
                 return Ok(stayed);
             }
             Err(error) if error.kind() == ErrorKind::Unavailable && active_at.elapsed() < STALL_MAX => {}
@@ -240,7 +240,7 @@ async fn is_restored(context: &CommandContext, node: &str) -> bool {
 }
 
 fn cancelled(node: &str) -> CliError {
-    let message = format!("the drain of {node} has ended, and the node may still run allocations");
+    let message = format!("the drain of {node} has ended, and the node may still run replicas");
     let node = shell_word(node);
     let hint = format!("`revoada restore {node}` and then `revoada drain {node}` start it again");
     CliError::new(ErrorKind::Conflict, message).hint(hint)

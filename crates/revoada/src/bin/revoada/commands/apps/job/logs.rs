@@ -67,7 +67,7 @@ pub async fn run(context: &CommandContext, chosen: &ChosenTasks<'_>, arguments: 
     if let Some(prefix) = &arguments.of.alloc
         && chosen.allocations(&first.body).is_empty()
     {
-        let message = format!("the job {:?} has no allocation {prefix:?}", chosen.named.name);
+        let message = format!("the job {:?} has no replica {prefix:?}", chosen.named.name);
         let hint = format!("`revoada job status {}` lists them", chosen.named.as_arguments());
         return Err(CliError::new(ErrorKind::NotFound, message).hint(hint));
     }

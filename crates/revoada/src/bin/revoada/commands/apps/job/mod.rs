@@ -110,7 +110,7 @@ pub enum JobSubcommand {
         #[arg(long)]
         yes: bool,
     },
-    /// Changes the number of allocations in a group
+    /// Changes the number of replicas of a service
     Scale {
         #[command(flatten)]
         job: NamedJob,
@@ -125,7 +125,7 @@ pub enum JobSubcommand {
         /// Restarts only the tasks of this group
         #[arg(long, value_name = "NAME")]
         group: Option<String>,
-        /// Restarts only the tasks of this allocation, by id prefix
+        /// Restarts only the tasks of this replica, by id prefix
         #[arg(long, value_name = "ID")]
         alloc: Option<String>,
     },
@@ -281,7 +281,7 @@ async fn scale(context: &CommandContext, job: &NamedJob, words: &[String]) -> Co
     };
     let count: u32 = count
         .parse()
-        .map_err(|_| CliError::invalid(format!("{count:?} is not a number of allocations")))?;
+        .map_err(|_| CliError::invalid(format!("{count:?} is not a number of replicas")))?;
     let whole = job.read(context).await?;
     let group = group_of(&whole, group)?;
     context.name_target()?;
@@ -329,14 +329,14 @@ async fn restart(context: &CommandContext, job: &NamedJob, group: Option<&str>, 
     if let Some(prefix) = alloc {
         running.retain(|one| one.id.starts_with(prefix));
         if running.len() > 1 {
-            let message = format!("the ids of {} allocations begin with {prefix:?}", running.len());
+            let message = format!("the ids of {} replicas begin with {prefix:?}", running.len());
             return Err(CliError::invalid(message).hint("pass more digits"));
         }
     }
     if running.is_empty() {
         return Err(CliError::new(
             ErrorKind::NotFound,
-            format!("no such allocation of {:?} is running", job.name),
+            format!("no such replica of {:?} is running", job.name),
         )
         .hint(format!("`revoada job status {}` shows why", job.as_arguments())));
     }
@@ -346,7 +346,7 @@ async fn restart(context: &CommandContext, job: &NamedJob, group: Option<&str>, 
         let request = NomadRequest::put(&["client", "allocation", &one.id, "restart"], &json!({}));
         if let Err(mut error) = job.call::<IgnoredAny>(context, request).await {
             error.failure.causes.push(format!(
-                "{} of {} allocations were restarted",
+                "{} of {} replicas were restarted",
                 restarted.len(),
                 running.len()
             ));
@@ -354,10 +354,7 @@ async fn restart(context: &CommandContext, job: &NamedJob, group: Option<&str>, 
         }
         restarted.push(&one.id);
     }
-    let sentence = format!(
-        "restarted {}",
-        counted(restarted.len() as u64, "allocation", "allocations")
-    );
+    let sentence = format!("restarted {}", counted(restarted.len() as u64, "replica", "replicas"));
     print_result(
         context,
         job,

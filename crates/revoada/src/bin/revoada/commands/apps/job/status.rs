@@ -8,7 +8,7 @@ use revoada_scheduler::KEPT_FILES_EVENT;
 
 use super::api::{NamedJob, if_found, short_id};
 use super::documents;
-use super::reports::{self, problem_text, state_cell, usage_cells, words_cell};
+use super::reports::{self, deployment_text, problem_text, state_cell, usage_cells, words_cell};
 use crate::connect::CommandContext;
 use crate::failure::{CommandExit, CommandOutcome};
 use crate::output::{OutputDevice, TextStyle, TextTable, note, paint, printable};
@@ -76,7 +76,7 @@ fn heading(status: &JobReport) -> String {
         let (id, version) = (short_id(&deployment.id), deployment.version);
         text += &line(format!(
             "deployment {id} of version {version}: {}",
-            deployment.description
+            deployment_text(&deployment.description)
         ));
     }
     for group in &status.exclusive {
@@ -133,7 +133,7 @@ fn groups_table(status: &JobReport) -> TextTable {
 
 fn allocations_table(status: &JobReport) -> TextTable {
     let mut table = TextTable::new(&[
-        "ALLOC", "GROUP", "NODE", "VERSION", "STATUS", "RESTARTS", "CPU", "MEMORY",
+        "ID", "REPLICA", "NODE", "VERSION", "STATUS", "RESTARTS", "CPU", "MEMORY",
     ]);
     for one in &status.allocations {
         let state = match one.health.filter(|health| *health != ReplicaHealth::Healthy) {
@@ -212,9 +212,9 @@ GROUP  HEALTHY  IMAGE                      ADDRESSES
 web    1/2      registry.example/shop:1.4  192.168.100.200:8080->80
                                            192.168.100.201:8080->80
 
-ALLOC     GROUP   NODE    VERSION  STATUS     RESTARTS  CPU    MEMORY
-0123abc0  web[0]  node-1  3        running    1         12.5%  50.0 MiB
-0123abc1  web[1]  node-1  3        unhealthy  1         12.5%  50.0 MiB
+ID        REPLICA  NODE    VERSION  STATUS     RESTARTS  CPU    MEMORY
+0123abc0  web[0]   node-1  3        running    1         12.5%  50.0 MiB
+0123abc1  web[1]   node-1  3        unhealthy  1         12.5%  50.0 MiB
 
 task web of web[1] on node-1:
 TIME                  EVENT         MESSAGE

@@ -142,7 +142,7 @@ fn details(volume: &VolumeSummary) -> String {
         ("size", size(volume)),
         ("last backup", last_backup(volume).to_owned()),
         ("users", users(volume)),
-        ("allocations", or_dash(volume.allocations.iter().map(|id| id.short()))),
+        ("replicas", or_dash(volume.allocations.iter().map(|id| id.short()))),
         ("origin", origin),
         (
             "engine",

@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use super::RolloutWatch;
 use super::explanation::{failed_check, last_crash, preparation, running, subject};
+use crate::commands::apps::job::reports::deployment_text;
 
 /// Time for the scheduler to act on a failed replica before the command does.
 const SCHEDULER_GRACE: Duration = Duration::from_secs(2);
@@ -259,7 +260,7 @@ impl RolloutJudge {
         self.observe(snapshot, now);
         let failed = snapshot.deployment.as_ref().filter(|one| one.status == "failed");
         if let Some(deployment) = failed.filter(|_| !self.options.is_unchanged) {
-            return self.give_up(snapshot, deployment.status_description.clone());
+            return self.give_up(snapshot, deployment_text(&deployment.status_description));
         }
         if snapshot.newest_version != self.version {
             return RolloutVerdict::Replaced(snapshot.newest_version);
