@@ -143,6 +143,20 @@ A range is bold if one of its runs misses the goal.
 | figure | goal | measured | method | command |
 |---|---|---|---|---|
 ";
+const VOLUMES: &str = "
+## Volumes and backups
+
+These figures come from few runs on one machine with two cores. `cargo xtask bench` does not measure them.
+
+| figure | measured | method |
+|---|---|---|
+| `revoada backup now`, time relative to `restic backup` | 1.25 (1.17–1.62) | an idle volume with 1,024 files of 1 MiB, into an empty folder; median of four runs in turns |
+| `revoada volume move`, s | 3.2 | 1,024 files of 1 MiB; median of three runs, in turns with the next row |
+| `tar` through `socat` with TLS, and a sync, s | 3.4 | the same files |
+| Kubernetes: from a machine's power loss until its PostgreSQL on a mirrored volume accepts rows again, s | 33 and 38 | the two failovers of one run of the test in `kubernetes/pulled_plug.rs` |
+
+The nodes needed no more memory for a move of 10 GiB than for one of 1 GiB.
+";
 
 /// The longest command that the page shows; for a longer one it names the part of the benchmark.
 const COMMAND_MAX: usize = 80;
@@ -184,7 +198,9 @@ pub fn render(results: &Value) -> String {
     let (own, compared) = (own.collect::<String>(), compared.collect::<String>());
     let long_tests = results[LONG_TESTS].as_array().into_iter().flatten();
     let long_tests: String = long_tests.map(long_test_row).collect();
-    format!("{HEAD}{machine}{OWN_HEAD}{own}{COMPARED_HEAD}{compared}{COMPARED_TAIL}{LONG_TESTS_HEAD}{long_tests}")
+    format!(
+        "{HEAD}{machine}{OWN_HEAD}{own}{COMPARED_HEAD}{compared}{COMPARED_TAIL}{LONG_TESTS_HEAD}{long_tests}{VOLUMES}"
+    )
 }
 
 fn long_test_row(entry: &Value) -> String {

@@ -483,7 +483,9 @@ async fn the_commands_for_servers_work() {
     // The nodes of a test have their folders where the test can read them.
     let (voters, _) = world.cluster.followers_and_workers().await;
     let data = world.cluster.nodes[voters[0]].config.folder.to_str().unwrap();
-    let commands = commands.join("\n").replace("/var/lib/revoada", data);
+    let commands = commands
+        .join("\n")
+        .replace("revoada ", &format!("revoada --endpoint {data} "));
     let script = format!("cd '{}'\nPATH=$PWD:$PATH\n{commands}", folder.display());
     world
         .machines

@@ -106,7 +106,8 @@ impl ServicesWorld {
         let page = include_str!("../../../../../docs/kubernetes-services.md");
         for shown in shown_commands(page, "ingresses_and_load_balancers_reach_their_pods") {
             let command = shown.command.replace("192.168.1.50", FLOATING);
-            let output = self.shell(0, &command.replace("/var/lib/revoada", self.data_folder(0)));
+            let at_node = format!("revoada --endpoint {} ", self.data_folder(0));
+            let output = self.shell(0, &command.replace("revoada ", &at_node));
             if shown.output == ["hello"] {
                 assert_eq!(output, "hello", "{command}");
             }

@@ -144,7 +144,9 @@ fn run_the_manual(world: &World, kubectl: &Path) {
     let shown = shown_commands(page, "claims_get_volumes_that_follow_their_pods");
     let commands: Vec<String> = shown.into_iter().map(|shown| shown.command).collect();
     let data = world.cluster.nodes[0].config.folder.to_str().unwrap();
-    let commands = commands.join("\n").replace("/var/lib/revoada", data);
+    let commands = commands
+        .join("\n")
+        .replace("revoada ", &format!("revoada --endpoint {data} "));
     let script = format!(
         "cd '{}'\nexport PATH=$PWD:$PATH KUBECONFIG=$PWD/kubeconfig\n{commands}",
         folder.display()
