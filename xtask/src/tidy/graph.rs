@@ -133,6 +133,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "revoada-liveness",
             "revoada-mesh",
             "revoada-net",
+            "revoada-node",
             "revoada-routes",
             "revoada-rpc",
             "revoada-scheduler",

@@ -113,6 +113,7 @@ impl NodeJobs {
         };
         let leader = LeaderSettings {
             consensus: node.member.consensus().clone(),
+            leadership: node.leadership.clone(),
             keyspace: node.keyspace.clone(),
             access: node.access.clone(),
             audit: node.audit.clone(),

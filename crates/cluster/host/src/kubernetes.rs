@@ -104,6 +104,7 @@ pub(crate) fn start(
             key: key.clone(),
             cluster_file: node.cluster_file.clone(),
             consensus: consensus.clone(),
+            leadership: node.leadership.clone(),
             view: node.view.clone(),
             reported: host.components.clone(),
             fencing,

@@ -25,6 +25,7 @@ pub mod generation;
 pub mod hooks;
 mod join_handler;
 pub mod joining;
+pub mod leadership;
 pub mod member;
 pub mod member_ids;
 mod metrics;

@@ -13,6 +13,7 @@ use revoada_store::access::AccessControl;
 use revoada_store::audit::AuditTrail;
 use tokio::sync::watch;
 
+use crate::leadership::Leadership;
 use crate::member::ClusterMember;
 
 /// The parts of a trusted node with which a subsystem starts.
@@ -27,6 +28,8 @@ pub struct SubsystemContext<'a> {
     pub view: watch::Receiver<GossipView>,
     /// The replicated keys.
     pub keyspace: Arc<RaftKeyspace>,
+    /// The terms in which the node leads.
+    pub leadership: Leadership,
     /// Calls to and from other nodes.
     pub rpc: NodeRpc,
     /// The proxies for servers outside the cluster.

@@ -28,7 +28,7 @@ mod successor;
 pub use forwarding::NOMAD_PATH;
 pub use image_digests::PushedTags;
 pub use images::images_of_jobs;
-pub use leader::{JobsLeader, LeaderSettings, StaleReads, announce_restored_volumes};
+pub use leader::{JobsLeader, LeaderSettings, StaleReads, restored_volumes_announcement};
 pub use message::nomad_refusal;
 pub use revoada_agent::{
     AgentRole, AgentSettings, AllocationHook, CopyMethod, LoopbackRegistry, MirrorKey, NodeAddress, NodeBackupEvent,

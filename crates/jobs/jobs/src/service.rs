@@ -199,6 +199,17 @@ impl JobsService {
         term.filter(|term| term.is_current()).map(leader::JobsLeader)
     }
 
+    /// Waits until this node leads the jobs, and returns that term. Cancel-safe.
+    pub async fn until_leading(&self) -> leader::JobsLeader {
+        let mut terms = self.0.term.subscribe();
+        loop {
+            if let Some(leader) = self.leading() {
+                return leader;
+            }
+            terms.changed().await.expect("the service holds the sender");
+        }
+    }
+
     pub(crate) fn links(&self) -> &NodeRpc {
         &self.0.link.links
     }

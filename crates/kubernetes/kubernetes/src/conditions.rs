@@ -133,6 +133,15 @@ impl ComponentConditions {
     }
 }
 
+/// Clears the condition with this name when it is dropped, as it is when this node stops leading.
+pub(super) struct LeaderCondition<'a>(pub &'a ComponentConditions, pub &'static str);
+
+impl Drop for LeaderCondition<'_> {
+    fn drop(&mut self) {
+        self.0.works(self.1);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;

@@ -26,27 +26,28 @@ pub(super) async fn while_leading<F>(host: &KubernetesHost, work: impl Fn(Arc<Ku
 where
     F: Future<Output = ()>,
 {
-    loop {
-        if host.consensus.view().leads && host.has_api() {
-            let (keys_at, since) = (key_store::written_at(&host.consensus), Instant::now());
-            let is_current = || {
-                host.consensus.view().leads
-                    && key_store::written_at(&host.consensus) == keys_at
-                    && since.elapsed() < limits::KUBERNETES_LEADER_VALID / 2
-            };
-            let outdated = async {
-                while is_current() {
-                    sleep(limits::COMPONENTS_POLL).await;
-                }
-            };
-            match KubernetesClient::of_host(host) {
-                Ok(api) => tokio::select! {
-                    () = work(Arc::new(api)) => {}
-                    () = outdated => {}
-                },
-                // The updater of the Node objects reports the same error as a condition.
-                Err(error) => tracing::debug!(error = in_full(&error), "the leader has no Kubernetes client"),
+    host.leadership.while_leading(|_| keep_running(host, &work)).await;
+}
+
+async fn keep_running<F: Future<Output = ()>>(host: &KubernetesHost, work: &impl Fn(Arc<KubernetesClient>) -> F) {
+    let mut servers = host.servers.clone();
+    while servers.wait_for(|servers| !servers.ready.is_empty()).await.is_ok() {
+        let (keys_at, since) = (key_store::written_at(&host.consensus), Instant::now());
+        let is_current = || {
+            key_store::written_at(&host.consensus) == keys_at && since.elapsed() < limits::KUBERNETES_LEADER_VALID / 2
+        };
+        let outdated = async {
+            while is_current() {
+                sleep(limits::COMPONENTS_POLL).await;
             }
+        };
+        match KubernetesClient::of_host(host) {
+            Ok(api) => tokio::select! {
+                () = work(Arc::new(api)) => {}
+                () = outdated => {}
+            },
+            // The updater of the Node objects reports the same error as a condition.
+            Err(error) => tracing::debug!(error = in_full(&error), "the leader has no Kubernetes client"),
         }
         sleep(limits::KUBERNETES_NODES_POLL).await;
     }

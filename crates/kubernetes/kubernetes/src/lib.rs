@@ -97,6 +97,7 @@ use revoada_mesh::membership::GossipView;
 use revoada_mesh::runtime::Runtime;
 use revoada_net::proxy_settings::ProxySettings;
 use revoada_node::hooks::SupervisedComponents;
+use revoada_node::leadership::Leadership;
 use revoada_supervise::SupervisedComponent;
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
@@ -235,6 +236,8 @@ pub struct KubernetesContext {
     pub cluster_file: Arc<ClusterFile>,
     /// Its consensus.
     pub consensus: Consensus,
+    /// The terms in which it leads.
+    pub leadership: Leadership,
     /// The membership, as gossip reports it.
     pub view: watch::Receiver<GossipView>,
     /// Components that run here, as reported to the other nodes.
@@ -315,6 +318,7 @@ impl Kubernetes {
             received,
             admissions: BootstrapCredentialsCache::default(),
             consensus: parts.consensus,
+            leadership: parts.leadership,
             view: parts.view,
             fencing: parts.fencing,
             reported: parts.reported,
@@ -410,6 +414,7 @@ struct KubernetesHost {
     /// The source of those, in a cluster with `managedPrograms`.
     managed: Option<Arc<ManagedPrograms>>,
     consensus: Consensus,
+    leadership: Leadership,
     view: watch::Receiver<GossipView>,
     fencing: Arc<Fencing>,
     reported: SupervisedComponents,

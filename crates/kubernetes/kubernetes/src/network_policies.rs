@@ -10,7 +10,7 @@ use serde_json::Value;
 use tokio::time::sleep;
 
 use super::api::KubernetesClient;
-use super::conditions::ComponentConditions;
+use super::conditions::LeaderCondition;
 use super::events::{self, EventRecorder, EventType};
 use super::watched::{Objects, WatchedObjects};
 use super::{KubernetesHost, leading};
@@ -35,19 +35,13 @@ pub(super) async fn keep(host: Arc<KubernetesHost>) {
     leading::while_leading(&host, |api| warn(&host, api)).await;
 }
 
-/// Removes the warning when this node stops leading.
-struct LeadersWarning<'a>(&'a ComponentConditions);
-
-impl Drop for LeadersWarning<'_> {
-    fn drop(&mut self) {
-        self.0.works(NETWORK_POLICY);
-    }
-}
-
 async fn warn(host: &KubernetesHost, api: Arc<KubernetesClient>) {
     let mut policies = WatchedObjects::start(api.clone(), "/apis/networking.k8s.io/v1/networkpolicies");
     let mut daemon_sets = WatchedObjects::start(api.clone(), "/apis/apps/v1/daemonsets");
-    let (events, warning) = (EventRecorder::new(api), LeadersWarning(&host.conditions));
+    let (events, warning) = (
+        EventRecorder::new(api),
+        LeaderCondition(&host.conditions, NETWORK_POLICY),
+    );
     let message = format!("Nothing enforces this policy, so its Pods are not isolated: {REMEDY}.");
     loop {
         let is_ignored = daemon_sets

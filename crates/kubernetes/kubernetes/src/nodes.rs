@@ -18,6 +18,7 @@ use serde_json::{Map, Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::api::{KubernetesClient, KubernetesClientError, is_ready};
+use super::conditions::LeaderCondition;
 use super::dns::{self, COREDNS};
 use super::keys::CertificateAuthority;
 use super::{KubernetesHost, admission, in_full, requests};
@@ -57,10 +58,14 @@ struct NodeObjectUpdater {
 
 /// While this node leads: answers the certificate requests of kubelets, and updates their Node objects to the roles.
 pub(super) async fn keep(host: Arc<KubernetesHost>) {
-    let mut updater = None;
+    host.leadership.while_leading(|_| keep_updating(&host)).await;
+}
+
+async fn keep_updating(host: &KubernetesHost) {
+    let (mut updater, _condition) = (None, LeaderCondition(&host.conditions, NODE_OBJECTS));
     loop {
-        let kept = match host.consensus.view().leads && host.has_api() {
-            true => keep_once(&host, &mut updater).await,
+        let kept = match host.has_api() {
+            true => keep_once(host, &mut updater).await,
             false => {
                 updater = None;
                 Ok(())

@@ -18,6 +18,7 @@ use revoada_mesh::keyspace::WallClock;
 use revoada_mesh::membership::GossipView;
 use revoada_net::proxy_settings::ProxySettings;
 use revoada_node::SubsystemContext;
+use revoada_node::leadership::Leadership;
 use revoada_node::subsystem::{LeaderRefusal, Subsystem};
 use revoada_rpc::NodeRpc;
 use revoada_store::{HealthCheck, Keyspace, StoreBackend};
@@ -44,6 +45,7 @@ struct CertificatesNode {
     kubernetes_secrets: watch::Sender<Option<Vec<TlsSecret>>>,
     rpc: NodeRpc,
     keyspace: Arc<dyn Keyspace>,
+    leadership: Leadership,
     gossip: watch::Receiver<GossipView>,
     clock_ms: WallClock,
     proxies: ProxySettings,
@@ -63,6 +65,7 @@ impl IngressCertificates {
             kubernetes_secrets: watch::Sender::default(),
             rpc: node.rpc.clone(),
             keyspace: node.keyspace.clone(),
+            leadership: node.leadership.clone(),
             gossip: node.view.clone(),
             clock_ms: node.clock_ms.clone(),
             proxies: node.proxies.clone(),

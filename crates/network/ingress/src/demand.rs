@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use revoada_attest::NodeId;
 use revoada_certificates::{CertificateSettings, CertificateWish};
 use revoada_floating::FloatingSettings;
@@ -31,6 +32,15 @@ pub struct CommittedIngress {
 pub trait IngressDemand: Send + Sync {
     /// Returns it; none unless this node leads and has read the committed state. It is called often, and never blocks.
     fn committed(&self) -> Option<Arc<CommittedIngress>>;
+}
+
+/// Forgets a leader's state however its work ends.
+pub struct ClearedOnDrop<'a, T>(pub &'a Mutex<Option<T>>);
+
+impl<T> Drop for ClearedOnDrop<'_, T> {
+    fn drop(&mut self) {
+        *self.0.lock() = None;
+    }
 }
 
 /// The parts of a node that the certificates and the floating address need, beside those of every subsystem.

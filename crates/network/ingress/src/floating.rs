@@ -24,6 +24,7 @@ use revoada_mesh::addresses::OwnAddress;
 use revoada_mesh::consensus::Consensus;
 use revoada_mesh::membership::GossipView;
 use revoada_node::SubsystemContext;
+use revoada_node::leadership::Leadership;
 use revoada_node::subsystem::{LeaderRefusal, Subsystem, SubsystemStop};
 use revoada_proxy::HEALTH_PATH;
 use revoada_rpc::NodeRpc;
@@ -71,6 +72,7 @@ struct FloatingMember {
     rpc: NodeRpc,
     keyspace: Arc<dyn Keyspace>,
     consensus: Consensus,
+    leadership: Leadership,
     gossip: watch::Receiver<GossipView>,
     address: Arc<OwnAddress>,
     election_timeout: Duration,
@@ -109,6 +111,7 @@ impl FloatingAddress {
             rpc: node.rpc.clone(),
             keyspace: node.keyspace.clone(),
             consensus: node.member.consensus().clone(),
+            leadership: node.leadership.clone(),
             gossip: node.view.clone(),
             address: node.member.address().clone(),
             election_timeout: node.cluster_file.declaration().strategy().consensus.election_timeout,

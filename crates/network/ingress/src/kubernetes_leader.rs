@@ -23,7 +23,7 @@ use crate::kubernetes::{
     ObjectWarning, StatusChange,
 };
 use crate::kubernetes_records::{RouteRecordsError, RouteRecordsWriter};
-use crate::limits::{KUBERNETES_PAUSE, LEADER_POLL_INTERVAL, UPKEEP_INTERVAL, WARNING_DELAY};
+use crate::limits::{KUBERNETES_PAUSE, UPKEEP_INTERVAL, WARNING_DELAY};
 use crate::node::IngressNode;
 use crate::settings::IngressSettings;
 use crate::term::{FollowedKubernetes, IngressLeader};
@@ -91,21 +91,17 @@ async fn newest(followed: &mut watch::Receiver<Option<FollowedKubernetes>>) -> K
 impl IngressNode {
     /// Serves the Ingresses and Services of Kubernetes until the term ends, the ingress is switched, or a commit fails.
     pub(crate) async fn follow_kubernetes(&self, api: &dyn KubernetesApi, options: &KubernetesTrafficOptions) {
-        let leading = || self.leading.0.borrow().clone();
-        let leader = loop {
-            match leading() {
-                Some(leader) => break leader,
-                None => sleep(LEADER_POLL_INTERVAL).await,
-            }
-        };
+        let mut slot = self.leading.0.subscribe();
+        let filled = slot.wait_for(Option::is_some).await.map(|known| known.clone()).ok();
+        let leader = filled.flatten().expect("the node holds the sender");
         let (is_enabled, _following) = (leader.is_enabled(), Following(self, &leader));
-        let is_outdated = async {
-            while leading().is_some_and(|now| Arc::ptr_eq(&now, &leader)) && leader.is_enabled() == is_enabled {
-                sleep(LEADER_POLL_INTERVAL).await;
-            }
-        };
+        let is_other = |now: &Option<Arc<IngressLeader>>| now.as_ref().is_none_or(|now| !Arc::ptr_eq(now, &leader));
+        let has_ended = async { drop(slot.wait_for(is_other).await) };
+        let mut states = leader.jobs.cluster().states();
+        let is_switched = async { drop(states.wait_for(|state| state.has_ingress() != is_enabled).await) };
         tokio::select! {
-            () = is_outdated => {}
+            () = has_ended => {}
+            () = is_switched => {}
             never = watch_objects(api, &leader, options, is_enabled) => match never {},
             never = self.write_reactions(api, &leader, options) => match never {},
             Err(error) = self.commit_routes(&leader, options, is_enabled) => {
@@ -123,14 +119,14 @@ impl IngressNode {
         if !options.serves_ingresses {
             // Routes that nothing updates would soon lead to the addresses of other Pods.
             if !leader.kubernetes.borrow().routes.0.is_empty() {
-                let mut writer = RouteRecordsWriter::take_over(&*self.keyspace).await?;
+                let mut writer = RouteRecordsWriter::take_over(&leader.raft_term, &*self.keyspace).await?;
                 writer.commit(KubernetesRoutes::default()).await?;
                 leader.serve_routes(&writer.committed);
             }
             self.certificates.set_kubernetes_secrets(Some(Vec::new()));
             return std::future::pending().await;
         }
-        let mut writer = RouteRecordsWriter::take_over(&*self.keyspace).await?;
+        let mut writer = RouteRecordsWriter::take_over(&leader.raft_term, &*self.keyspace).await?;
         let (mut followed, mut secrets) = (leader.followed.subscribe(), ParsedSecrets::new());
         loop {
             let (objects, before) = (newest(&mut followed).await, writer.committed.clone());

@@ -6,8 +6,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use revoada_core::keyspace::{Compare, CompareRelation, CompareTarget, KeyRange, RangeQuery, Txn, TxnOp};
-use revoada_net::random::insecure_random_u64;
+use revoada_core::keyspace::{KeyRange, RangeQuery, TxnOp};
+use revoada_node::leadership::{LeaderTerm, TermWriteError, TermWriter};
 use revoada_routes::RouteOwner;
 use revoada_store::{Consistency, Keyspace};
 
@@ -15,8 +15,8 @@ use crate::kubernetes::{KubernetesRoutes, ServedIngress};
 use crate::message::encode;
 
 const RECORDS: &str = "\0ingress-kubernetes/";
-/// The id of the leader that may write them. A former leader's write would otherwise be forwarded to its successor.
-const WRITER: &str = "\0ingress-kubernetes-writer";
+/// The fence of the leader that may write them.
+const WRITER: &[u8] = b"\0ingress-kubernetes-writer";
 /// The numbers of operations and of bytes at which a transaction is full.
 const TXN_OPERATIONS_MAX: usize = 1_000;
 const TXN_BYTES_MAX: usize = 4 << 20;
@@ -28,8 +28,8 @@ pub(crate) enum RouteRecordsError {
     Keyspace(#[source] Box<dyn std::error::Error + Send + Sync>),
     #[error("this version cannot read the stored routes of Kubernetes")]
     Unreadable(#[from] serde_json::Error),
-    #[error("another leader has taken over the routes of Kubernetes")]
-    Deposed,
+    #[error("cannot write the routes of Kubernetes")]
+    Write(#[from] TermWriteError),
 }
 
 fn unreachable(error: impl std::error::Error + Send + Sync + 'static) -> RouteRecordsError {
@@ -53,24 +53,17 @@ pub(crate) async fn read(keyspace: &dyn Keyspace) -> Result<KubernetesRoutes, Ro
 }
 
 /// The only writer of the records. It has to be dropped after a write that fails or is cancelled.
-pub(crate) struct RouteRecordsWriter<'a> {
-    keyspace: &'a dyn Keyspace,
-    id: Bytes,
+pub(crate) struct RouteRecordsWriter {
+    writer: TermWriter,
     pub committed: KubernetesRoutes,
 }
 
-impl<'a> RouteRecordsWriter<'a> {
+impl RouteRecordsWriter {
     /// Ends the writes of all earlier writers, and reads the records.
-    pub async fn take_over(keyspace: &'a dyn Keyspace) -> Result<Self, RouteRecordsError> {
-        let id = Bytes::from(insecure_random_u64().to_string());
-        let claim = Txn::always(vec![TxnOp::put(WRITER, id.clone())]);
-        keyspace.txn(claim).await.map_err(unreachable)?;
+    pub async fn take_over(term: &LeaderTerm, keyspace: &dyn Keyspace) -> Result<Self, RouteRecordsError> {
+        let writer = term.writer(WRITER).await?;
         let committed = read(keyspace).await?;
-        Ok(Self {
-            keyspace,
-            id,
-            committed,
-        })
+        Ok(Self { writer, committed })
     }
 
     /// Writes the records that differ.
@@ -90,28 +83,14 @@ impl<'a> RouteRecordsWriter<'a> {
                 None => TxnOp::delete(KeyRange::One(key_of(owner))),
             });
             if operations.len() >= TXN_OPERATIONS_MAX || bytes >= TXN_BYTES_MAX {
-                self.write(std::mem::take(&mut operations)).await?;
+                self.writer.commit(std::mem::take(&mut operations)).await?;
                 bytes = 0;
             }
         }
         if !operations.is_empty() {
-            self.write(operations).await?;
+            self.writer.commit(operations).await?;
         }
         self.committed = next;
         Ok(())
-    }
-
-    async fn write(&self, operations: Vec<TxnOp>) -> Result<(), RouteRecordsError> {
-        let is_writer = Compare {
-            range: KeyRange::One(WRITER.into()),
-            target: CompareTarget::Value(self.id.clone()),
-            relation: CompareRelation::default(),
-        };
-        let txn = Txn {
-            compares: vec![is_writer],
-            ..Txn::always(operations)
-        };
-        let (_, answer) = self.keyspace.txn(txn).await.map_err(unreachable)?;
-        answer.succeeded.then_some(()).ok_or(RouteRecordsError::Deposed)
     }
 }

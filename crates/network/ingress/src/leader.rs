@@ -7,6 +7,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use revoada_core::error::ErrorChain;
 use revoada_core::resource::{self, ResourceRef};
+use revoada_node::leadership::LeaderTerm;
 use revoada_scheduler::{
     Allocation, IngressCommand, NamespacedName, RouteRecord, WorkCommand, WorkId, WorkNode, WorkState,
 };
@@ -16,7 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::demand::CommittedIngress;
 use crate::kubernetes_records;
-use crate::limits::{IDLE_REPORT_INTERVAL, LEADER_POLL_INTERVAL, REPORT_INTERVAL, UPKEEP_INTERVAL, VIEW_PAUSE};
+use crate::limits::{IDLE_REPORT_INTERVAL, LEADER_RESTART_PAUSE, REPORT_INTERVAL, UPKEEP_INTERVAL, VIEW_PAUSE};
 use crate::message::{NodeReport, VersionedView, ViewVersion, encode};
 use crate::node::IngressNode;
 use crate::settings::IngressSettings;
@@ -37,11 +38,16 @@ impl Drop for FilledSlot<'_> {
 impl IngressNode {
     /// Leads whenever this node leads the jobs. Runs until it is dropped.
     pub(crate) async fn lead(&self) {
+        self.leadership.while_leading(|term| self.lead_in(term)).await;
+    }
+
+    /// Follows the terms of the jobs within one Raft term. A restore begins a new one.
+    async fn lead_in(&self, raft_term: LeaderTerm) {
         loop {
-            if let Some(jobs) = self.parts.jobs.leading()
-                && let Some(kubernetes) = self.committed_kubernetes().await
-            {
+            let jobs = self.parts.jobs.until_leading().await;
+            if let Some(kubernetes) = self.committed_kubernetes().await {
                 let leader = Arc::new(IngressLeader {
+                    raft_term: raft_term.clone(),
                     jobs,
                     published: watch::Sender::default(),
                     index: watch::Sender::default(),
@@ -52,7 +58,7 @@ impl IngressNode {
                 let _filled = FilledSlot(&self.leading);
                 self.lead_term(&leader).await;
             }
-            sleep(LEADER_POLL_INTERVAL).await;
+            sleep(LEADER_RESTART_PAUSE).await;
         }
     }
 

@@ -14,6 +14,8 @@ pub const IDLE_REPORT_INTERVAL: Duration = Duration::from_secs(60);
 pub const ANSWER_WAIT_MAX: Duration = Duration::from_secs(10);
 /// The pause between two looks at who leads.
 pub const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The pause before the leader's part starts again within one term.
+pub const LEADER_RESTART_PAUSE: Duration = Duration::from_millis(250);
 /// The longest wait of an operation for a leader.
 pub const LEADER_WAIT_MAX: Duration = Duration::from_secs(10);
 /// The longest wait of a status for the leader, after which the node answers from its own view.

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use revoada_jobs::JobsService;
+use revoada_node::leadership::Leadership;
 use revoada_rpc::{NodeRoster, NodeRpc};
 use revoada_store::{Keyspace, StoreBackend};
 use tokio::sync::watch;
@@ -35,6 +36,7 @@ pub(crate) struct IngressNode {
     pub has_kubernetes: bool,
     pub rpc: NodeRpc,
     pub keyspace: Arc<dyn Keyspace>,
+    pub leadership: Leadership,
     pub clock_ms: Arc<dyn Fn() -> u64 + Send + Sync>,
     pub serving: IngressServing,
     pub certificates: IngressCertificates,

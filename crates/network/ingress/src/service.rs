@@ -53,6 +53,7 @@ impl IngressService {
             parts,
             rpc: node.rpc.clone(),
             keyspace: node.keyspace.clone(),
+            leadership: node.leadership.clone(),
             clock_ms: node.clock_ms.clone(),
             serving,
             leading,

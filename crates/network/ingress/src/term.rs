@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use revoada_jobs::JobsLeader;
+use revoada_node::leadership::LeaderTerm;
 use revoada_scheduler::{WorkId, WorkNode, WorkNodeStatus, WorkState};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -56,6 +57,7 @@ pub(crate) struct FollowedKubernetes {
 
 /// One term of this node as the leader.
 pub(crate) struct IngressLeader {
+    pub raft_term: LeaderTerm,
     pub jobs: JobsLeader,
     pub published: watch::Sender<Arc<PublishedView>>,
     /// The index of the last state that the published view is right for.

@@ -12,7 +12,8 @@ use std::time::Duration;
 use revoada_core::keyspace::{KeyRange, RangeQuery, space};
 use revoada_core::resource::RESOURCE_PREFIX;
 use revoada_core::text::counted;
-use revoada_jobs::announce_restored_volumes;
+use revoada_jobs::restored_volumes_announcement;
+use revoada_node::leadership::LeaderTerm;
 use revoada_restic::Restic;
 use revoada_scheduler::{
     JobRecord, JobVariable, RestoredVolume, VolumeKey, VolumeRecord, VolumeStatus, VolumeTransfer, WorkId, WorkNode,
@@ -219,6 +220,7 @@ struct PresentData {
 impl BackupNode {
     pub async fn restore_cluster(
         &self,
+        term: &LeaderTerm,
         request: ClusterRestoreRequest,
         progress: &ProgressReporter,
     ) -> Result<RestoreOutcome, BackupFailure> {
@@ -294,7 +296,7 @@ impl BackupNode {
         }
         progress.step("restoring the cluster's snapshot");
         report.users = self
-            .restore_snapshot(file, &places, request.with_users || !present.has_users)
+            .restore_snapshot(term, file, &places, request.with_users || !present.has_users)
             .await?;
         let kept =
             "the cluster's own users, roles and tokens are kept; --with-users replaces them by those of the backup";
@@ -331,6 +333,7 @@ impl BackupNode {
     /// Restores the snapshot, whose volumes are in these places. Returns the number of restored users.
     async fn restore_snapshot(
         &self,
+        term: &LeaderTerm,
         file: PathBuf,
         places: &[RestoredVolume],
         with_users: bool,
@@ -340,7 +343,8 @@ impl BackupNode {
             let is_tidy = |state: &Arc<WorkState>| state.all::<VolumeTransfer>().all(|one| one.obsolete.is_empty());
             drop(tokio::time::timeout(DELETION_WAIT_MAX, async { drop(states.wait_for(is_tidy).await) }).await);
         }
-        announce_restored_volumes(&*self.keyspace, places).await?;
+        let writer = BackupRecords::writer(term).await?;
+        writer.commit(vec![restored_volumes_announcement(places)]).await?;
         let (backend, access, runtime) = (self.parts.resources.clone(), self.access.clone(), Handle::current());
         let users = task::blocking(move || {
             let mut source = BufReader::new(File::open(file)?);

@@ -5,6 +5,7 @@ use std::io;
 use revoada_content::ContentError;
 use revoada_core::error::{ErrorChain, ErrorKind};
 use revoada_jobs::WorkFailure;
+use revoada_node::leadership::TermWriteError;
 use revoada_restic::ResticError;
 use revoada_scheduler::WorkRefused;
 use revoada_store::{KeyspaceError, StoreError};
@@ -36,6 +37,10 @@ impl BackupFailure {
         Self::new(ErrorKind::Unavailable, message)
     }
 
+    pub(crate) fn deposed() -> Self {
+        Self::unavailable("the cluster's leader has changed meanwhile; run the command again")
+    }
+
     /// Puts the subject of the failure before its message.
     pub(crate) fn about(self, subject: &str) -> Self {
         Self::new(self.kind, format!("{subject}: {}", self.message))
@@ -63,6 +68,15 @@ impl From<StoreError> for BackupFailure {
 impl From<KeyspaceError> for BackupFailure {
     fn from(error: KeyspaceError) -> Self {
         StoreError::from(error).into()
+    }
+}
+
+impl From<TermWriteError> for BackupFailure {
+    fn from(error: TermWriteError) -> Self {
+        match error {
+            TermWriteError::Deposed => Self::deposed(),
+            TermWriteError::Keyspace(error) => error.into(),
+        }
     }
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use revoada_content::ContentService;
 use revoada_core::error::ErrorKind;
 use revoada_jobs::{JobsLeader, JobsService};
+use revoada_node::leadership::{LeaderTerm, Leadership};
 use revoada_restic::{Restic, ResticRepository};
 use revoada_rpc::{NodeRoster, NodeRpc};
 use revoada_scheduler::WorkState;
@@ -17,7 +18,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::{BackupFailure, BackupProgress};
-/// The interval at which a node looks whether it leads, and whether a backup is due.
+/// The interval at which the leader looks whether a backup is due.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest wait for a leader, and for its first term as the leader of the jobs.
 pub(crate) const LEADER_WAIT_MAX: Duration = Duration::from_secs(15);
@@ -42,6 +43,7 @@ pub(crate) struct BackupNode {
     pub parts: BackupParts,
     pub rpc: NodeRpc,
     pub keyspace: Arc<dyn Keyspace>,
+    pub leadership: Leadership,
     pub access: AccessControl,
     pub cluster_name: String,
     /// The beginning of the cluster's digest.
@@ -72,26 +74,14 @@ impl BackupNode {
         (self.clock_ms)()
     }
 
-    pub fn leads(&self) -> bool {
-        self.parts.roster.leader() == Some(self.rpc.me())
-    }
-
-    /// Runs an operation, and drops it if this node stops or no longer leads.
-    pub async fn while_leading<T>(
+    /// Runs an operation, and drops it if this node stops or the term ends.
+    pub async fn run_in<T>(
         &self,
+        term: &LeaderTerm,
         operation: impl Future<Output = Result<T, BackupFailure>>,
     ) -> Result<T, BackupFailure> {
-        let deposed = async {
-            while self.leads() {
-                tokio::time::sleep(POLL_INTERVAL).await;
-            }
-        };
-        tokio::select! {
-            outcome = operation => outcome,
-            _ = self.stopping.run_until_cancelled(deposed) => {
-                Err(BackupFailure::unavailable("the cluster's leader has changed meanwhile; run the command again"))
-            }
-        }
+        let outcome = self.stopping.run_until_cancelled(term.run(operation)).await;
+        outcome.flatten().unwrap_or_else(|| Err(BackupFailure::deposed()))
     }
 
     /// Waits until no other operation changes the repository or the cluster.

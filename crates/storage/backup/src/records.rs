@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use revoada_core::error::ErrorKind;
-use revoada_core::keyspace::{KeyRange, KeyspaceView, Txn, TxnOp};
+use revoada_core::keyspace::{KeyRange, KeyspaceView, TxnOp};
+use revoada_node::leadership::{LeaderTerm, TermWriter};
 use revoada_restic::ResticRepository;
 use revoada_store::{Consistency, Keyspace};
 use serde::de::DeserializeOwned;
@@ -19,6 +20,8 @@ const REPOSITORY: &[u8] = b"\0backup/repository";
 const NEW_PASSWORD: &[u8] = b"\0backup/new-password";
 /// The [`BackupSchedule`].
 const SCHEDULE: &[u8] = b"\0backup/schedule";
+/// The fence of the leader that may write them.
+const WRITER: &[u8] = b"\0backup/writer";
 
 /// The pause after the first failure. Each further failure doubles it.
 const RETRY_MS_MIN: u64 = 60_000;
@@ -99,8 +102,8 @@ impl BackupSchedule {
         serde_json::from_slice(&stored?).ok()
     }
 
-    pub async fn write(&self, keyspace: &dyn Keyspace) -> Result<(), BackupFailure> {
-        write(keyspace, vec![TxnOp::put(SCHEDULE, to_json(self))]).await
+    pub async fn write(&self, writer: &TermWriter) -> Result<(), BackupFailure> {
+        write(writer, vec![TxnOp::put(SCHEDULE, to_json(self))]).await
     }
 }
 
@@ -125,12 +128,17 @@ fn decode<T: DeserializeOwned>(view: &KeyspaceView, key: &[u8]) -> Result<Option
     })
 }
 
-async fn write(keyspace: &dyn Keyspace, operations: Vec<TxnOp>) -> Result<(), BackupFailure> {
-    keyspace.txn(Txn::always(operations)).await?;
+async fn write(writer: &TermWriter, operations: Vec<TxnOp>) -> Result<(), BackupFailure> {
+    writer.commit(operations).await?;
     Ok(())
 }
 
 impl BackupRecords {
+    /// Ends the writes of all earlier operations and leaders. The caller has the turn, and reads the records after this.
+    pub async fn writer(term: &LeaderTerm) -> Result<TermWriter, BackupFailure> {
+        Ok(term.writer(WRITER).await?)
+    }
+
     pub async fn read(keyspace: &dyn Keyspace) -> Result<Self, BackupFailure> {
         let view = keyspace.view(Consistency::Linearizable).await?;
         Ok(Self {
@@ -146,13 +154,13 @@ impl BackupRecords {
         self.repository.clone().ok_or_else(|| BackupFailure::invalid(message))
     }
 
-    pub async fn write_new_password(keyspace: &dyn Keyspace, password: &str) -> Result<(), BackupFailure> {
-        write(keyspace, vec![TxnOp::put(NEW_PASSWORD, to_json(&password))]).await
+    pub async fn write_new_password(writer: &TermWriter, password: &str) -> Result<(), BackupFailure> {
+        write(writer, vec![TxnOp::put(NEW_PASSWORD, to_json(&password))]).await
     }
 
     /// Stores the result of a setup.
     pub async fn write_setup(
-        keyspace: &dyn Keyspace,
+        writer: &TermWriter,
         repository: &ResticRepository,
         schedule: &BackupSchedule,
     ) -> Result<(), BackupFailure> {
@@ -161,7 +169,7 @@ impl BackupRecords {
             TxnOp::put(SCHEDULE, to_json(schedule)),
             TxnOp::delete(KeyRange::One(NEW_PASSWORD.into())),
         ];
-        write(keyspace, operations).await
+        write(writer, operations).await
     }
 }
 

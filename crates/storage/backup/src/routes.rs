@@ -16,6 +16,7 @@ use bytes::Bytes;
 use futures::stream;
 use revoada_core::error::{ErrorChain, ErrorKind};
 use revoada_net::http_body::read_within;
+use revoada_node::leadership::LeaderTerm;
 use revoada_rpc::RpcLane;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -142,14 +143,14 @@ async fn answer(node: Arc<BackupNode>, request: Request) -> Result<Response, Bac
     let Some(operation) = head.uri.path().strip_prefix(OPERATION).map(str::to_owned) else {
         return Ok(axum::Json(node.answer_probe(parse(&body)?).await).into_response());
     };
-    if !node.leads() {
+    let Some(term) = node.leadership.term() else {
         return Ok(StatusCode::MISDIRECTED_REQUEST.into_response());
-    }
+    };
     let progress = ProgressReporter::default();
     let steps = progress.0.subscribe();
     let mut running = tokio::spawn(async move {
-        let operation = Box::pin(run(&node, &operation, &body, &progress));
-        node.while_leading(operation).await
+        let operation = Box::pin(run(&node, &term, &operation, &body, &progress));
+        node.run_in(&term, operation).await
     });
     let line = |event: &BackupEvent| [to_json(event), b"\n".to_vec()].concat();
     let body = match end_within(&mut running, EARLY_FAILURE_WAIT).await {
@@ -179,6 +180,7 @@ async fn end_within(running: &mut RunningOperation, limit: Duration) -> Option<B
 
 async fn run(
     node: &BackupNode,
+    term: &LeaderTerm,
     operation: &str,
     body: &[u8],
     progress: &ProgressReporter,
@@ -189,12 +191,12 @@ async fn run(
     };
     progress.step("opening the repository");
     Ok(match operation {
-        "setup" => json!(Box::pin(node.set_up(parse(body)?, progress)).await?),
+        "setup" => json!(Box::pin(node.set_up(term, parse(body)?, progress)).await?),
         "password" => json!(BackupRecords::read(&*node.keyspace).await?.own_repository()?.password),
-        "now" => json!(Box::pin(node.back_up(progress)).await?),
+        "now" => json!(Box::pin(node.back_up(term, progress)).await?),
         "list" => json!(Box::pin(node.list(parse(body)?)).await?),
         "inspect" => json!(Box::pin(node.inspect(parse(body)?)).await?),
-        "restore" => json!(Box::pin(node.restore_cluster(parse(body)?, progress)).await?),
+        "restore" => json!(Box::pin(node.restore_cluster(term, parse(body)?, progress)).await?),
         "restore-volume" => json!(Box::pin(node.restore_volume(parse(body)?, progress)).await?),
         _ => {
             return Err(BackupFailure::new(

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use revoada_core::error::ErrorKind;
 use revoada_net::random::random_bytes;
+use revoada_node::leadership::LeaderTerm;
 use revoada_restic::{BackupRun, DESTINATION_FULL, Restic, ResticFault, ResticLauncher};
 use revoada_scheduler::{JobRecord, VolumeCommand, VolumeKey, VolumeRecord, VolumeStatus, WorkCommand};
 use revoada_store::verify_snapshot;
@@ -62,7 +63,8 @@ struct BackupAttempt<'a> {
 
 impl BackupNode {
     /// Makes a backup, and records how it went. The caller has the turn.
-    pub async fn back_up(&self, progress: &ProgressReporter) -> Result<BackupReport, BackupFailure> {
+    pub async fn back_up(&self, term: &LeaderTerm, progress: &ProgressReporter) -> Result<BackupReport, BackupFailure> {
+        let writer = BackupRecords::writer(term).await?;
         let records = BackupRecords::read(&*self.keyspace).await?;
         let (repository, mut schedule, began_ms) = (records.own_repository()?, records.schedule, self.now_ms());
         schedule.begin(began_ms);
@@ -72,7 +74,7 @@ impl BackupNode {
         for node in self.probe_nodes(&NodeProbe::default()).await {
             schedule.hostnames.extend(node.answer.map(|answer| answer.hostname));
         }
-        schedule.write(&*self.keyspace).await?;
+        schedule.write(&writer).await?;
         let outcome = async {
             let restic = self.restic(repository)?;
             let attempt = BackupAttempt {
@@ -101,7 +103,7 @@ impl BackupNode {
             failures: report.failures,
             warnings: report.warnings,
         });
-        schedule.write(&*self.keyspace).await?;
+        schedule.write(&writer).await?;
         outcome
     }
 }

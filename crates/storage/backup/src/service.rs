@@ -6,6 +6,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use axum::Router;
 use revoada_node::SubsystemContext;
+use revoada_node::leadership::LeaderTerm;
 use revoada_node::subsystem::Subsystem;
 use revoada_store::HealthCheck;
 use tokio::sync::Mutex;
@@ -27,6 +28,7 @@ impl BackupService {
             parts,
             rpc: node.rpc.clone(),
             keyspace: node.keyspace.clone(),
+            leadership: node.leadership.clone(),
             access: node.access.clone(),
             cluster_name: node.cluster_file.declaration().name().to_string(),
             cluster: node.cluster_file.digest().to_string().chars().take(16).collect(),
@@ -57,19 +59,22 @@ impl Subsystem for BackupService {
 
     async fn run(&self, _: CancellationToken) {
         let (node, _stop_operations) = (&*self.0, self.0.stopping.clone().drop_guard());
-        let is_due =
-            || node.leads() && BackupSchedule::at_hand(&*node.keyspace).is_some_and(|one| one.is_due(node.now_ms()));
-        loop {
-            tokio::time::sleep(POLL_INTERVAL).await;
-            let Some(turn) = node.turn.try_lock().ok().filter(|_| is_due()) else {
-                continue;
-            };
-            let progress = ProgressReporter::default();
-            let outcome = node.while_leading(Box::pin(node.back_up(&progress))).await;
-            drop(turn);
-            if outcome.is_err() && is_due() {
-                tokio::time::sleep(UNSTORED_PAUSE).await;
-            }
+        node.leadership.while_leading(|term| back_up_when_due(node, term)).await;
+    }
+}
+
+async fn back_up_when_due(node: &BackupNode, term: LeaderTerm) {
+    let is_due = || BackupSchedule::at_hand(&*node.keyspace).is_some_and(|one| one.is_due(node.now_ms()));
+    loop {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let Some(turn) = node.turn.try_lock().ok().filter(|_| is_due()) else {
+            continue;
+        };
+        let progress = ProgressReporter::default();
+        let outcome = Box::pin(node.back_up(&term, &progress)).await;
+        drop(turn);
+        if outcome.is_err() && is_due() {
+            tokio::time::sleep(UNSTORED_PAUSE).await;
         }
     }
 }

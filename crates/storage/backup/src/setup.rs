@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 
 use revoada_net::random::random_bytes;
+use revoada_node::leadership::LeaderTerm;
 use revoada_restic::{Restic, ResticFault, ResticRepository};
 use revoada_system::task;
 
@@ -107,9 +108,11 @@ impl BackupNode {
 
     pub async fn set_up(
         &self,
+        term: &LeaderTerm,
         request: SetupRequest,
         progress: &ProgressReporter,
     ) -> Result<SetupResult, BackupFailure> {
+        let writer = BackupRecords::writer(term).await?;
         let records = BackupRecords::read(&*self.keyspace).await?;
         let policy = policy_of(&request, &records.schedule.policy)?;
         let mut repository = request.repository;
@@ -125,7 +128,7 @@ impl BackupNode {
         let mut new_password = None;
         if repository.password.is_empty() {
             repository.password = records.new_password.unwrap_or(hex::encode(random_bytes::<24>()?));
-            BackupRecords::write_new_password(&*self.keyspace, &repository.password).await?;
+            BackupRecords::write_new_password(&writer, &repository.password).await?;
             new_password = Some(repository.password.clone());
         }
         // A repository that is down must not keep anybody from turning backups off.
@@ -146,7 +149,7 @@ impl BackupNode {
                 BackupSchedule::default()
             }
         };
-        BackupRecords::write_setup(&*self.keyspace, &repository, &schedule).await?;
+        BackupRecords::write_setup(&writer, &repository, &schedule).await?;
         Ok(SetupResult {
             repository: repository.shown(),
             created,

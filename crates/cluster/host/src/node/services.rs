@@ -10,6 +10,7 @@ use revoada_mesh::transport::NodeProtocol;
 use revoada_node::SubsystemContext;
 use revoada_node::directory::StoredDirectory;
 use revoada_node::hooks::{StopReason, SupervisedComponents};
+use revoada_node::leadership::Leadership;
 use revoada_node::member::ClusterMember;
 use revoada_node::subsystem::SubsystemStop;
 use revoada_node::tasks::panicked;
@@ -253,6 +254,7 @@ fn subsystem_context<'a>(
         view: working.gossip.view(),
         keyspace: working.keyspace.clone(),
         proxies: crate::proxies::of_node(&options.config, &node.cluster_file, roster.clone()),
+        leadership: Leadership::new(node.member.consensus().clone(), working.keyspace.clone()),
         rpc: NodeRpc::new(node.transport.clone(), roster),
         admin: working.member.admin.clone(),
         access: working.access.clone(),

@@ -18,14 +18,15 @@ use revoada_core::roles::MemberLiveness;
 use revoada_core::timestamp::milliseconds;
 use revoada_mesh::consensus::Consensus;
 use revoada_mesh::keyspace::WallClock;
-use revoada_node::outdated_members;
+use revoada_node::leadership::Leadership;
+use revoada_node::{SubsystemContext, outdated_members};
 use revoada_store::ClusterAdmin;
 use revoada_store::admin::{ClusterStatus, NodeStatus};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::limits::{
-    REPORT_PAUSE_MAX, REPORT_PAUSE_MIN, REPORT_PAUSE_PER_NODE, SIGNATURE_BYTES_MAX, TERM_POLL_INTERVAL, TRIAL_MAX,
+    DECISION_RETRY_PAUSE, REPORT_PAUSE_MAX, REPORT_PAUSE_MIN, REPORT_PAUSE_PER_NODE, SIGNATURE_BYTES_MAX, TRIAL_MAX,
     TRIAL_MIN, WAKE_WAIT_MAX, WAKES_AT_ONCE,
 };
 use super::model::{
@@ -61,6 +62,7 @@ pub(super) struct RolloutLeader {
     pub content: ContentService,
     /// Wakes this node's own follower.
     pub woken: Notify,
+    leadership: Leadership,
     admin: Arc<dyn ClusterAdmin>,
     clock_ms: WallClock,
     reports: Mutex<TermReports>,
@@ -69,49 +71,39 @@ pub(super) struct RolloutLeader {
 }
 
 impl RolloutLeader {
-    pub fn new(
-        me: NodeId,
-        consensus: Consensus,
-        content: ContentService,
-        admin: Arc<dyn ClusterAdmin>,
-        clock_ms: WallClock,
-    ) -> Self {
+    pub fn new(node: &SubsystemContext<'_>, content: ContentService) -> Self {
         Self {
-            me,
-            consensus,
+            me: node.member.key().id(),
+            consensus: node.member.consensus().clone(),
             content,
             woken: Notify::new(),
-            admin,
-            clock_ms,
+            leadership: node.leadership.clone(),
+            admin: node.admin.clone(),
+            clock_ms: node.clock_ms.clone(),
             reports: Mutex::default(),
             due: Notify::new(),
         }
     }
 
     pub fn leads(&self) -> bool {
-        self.consensus.leader() == Some(self.me)
+        self.leadership.term().is_some()
     }
 
     /// Decides whenever this node leads a rollout, until it is dropped.
     pub async fn run(&self) {
-        let mut decided_term = 0;
+        self.leadership.while_leading(|_| self.keep_deciding()).await;
+    }
+
+    async fn keep_deciding(&self) {
         loop {
-            let is_due = timeout(TERM_POLL_INTERVAL, self.due.notified()).await.is_ok();
-            while self.leads() && (is_due || self.consensus.term() != decided_term) {
-                let term = self.consensus.term();
-                let decided = self.decide().await;
-                sleep(self.pause()).await;
-                match decided {
-                    Ok(false) => {}
-                    Ok(true) => {
-                        decided_term = term;
-                        break;
-                    }
-                    Err(error) => {
-                        tracing::debug!(%error, "cannot continue a rollout");
-                        decided_term = 0;
-                        break;
-                    }
+            let decided = self.decide().await;
+            sleep(self.pause()).await;
+            match decided {
+                Ok(false) => {}
+                Ok(true) => self.due.notified().await,
+                Err(error) => {
+                    tracing::debug!(%error, "cannot continue a rollout");
+                    let _ = timeout(DECISION_RETRY_PAUSE, self.due.notified()).await;
                 }
             }
         }

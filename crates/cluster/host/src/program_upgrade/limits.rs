@@ -34,8 +34,8 @@ pub(super) const REQUEST_WAIT_MAX: Duration = Duration::from_secs(5);
 pub(super) const WAKE_WAIT_MAX: Duration = Duration::from_millis(500);
 /// The number of nodes that the leader wakes at once.
 pub(super) const WAKES_AT_ONCE: usize = 64;
-/// The interval at which a node checks whether it has become the leader.
-pub(super) const TERM_POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// The longest pause of the leader after it has failed to decide.
+pub(super) const DECISION_RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 /// The number of attempts to fetch a program.
 pub(super) const FETCH_ATTEMPTS: u32 = 6;

@@ -54,13 +54,7 @@ pub(crate) struct NodeRollout {
 impl NodeRollout {
     pub fn new(node: &SubsystemContext<'_>, host: &HostContext<'_>, content: Option<&NodeContent>) -> Self {
         let service = content.map(|content| {
-            let leader = RolloutLeader::new(
-                node.member.key().id(),
-                node.member.consensus().clone(),
-                content.service().clone(),
-                node.admin.clone(),
-                node.clock_ms.clone(),
-            );
+            let leader = RolloutLeader::new(node, content.service().clone());
             Arc::new(RolloutService { leader })
         });
         #[cfg(feature = "jobs")]

@@ -132,6 +132,14 @@ impl<R: Runtime> Consensus<R> {
         }
     }
 
+    /// Returns the term in which this node leads. Unlike [`Self::summary`], it never lags behind [`Self::changes`].
+    pub fn leading_term(&self) -> Option<u64> {
+        let runs = self.raft.metrics().borrow_watched().running_state.is_ok() && !self.gone.load(Ordering::Relaxed);
+        let metrics = self.raft.server_metrics();
+        let metrics = metrics.borrow_watched();
+        (runs && metrics.state == ServerState::Leader).then(|| metrics.vote.leader_id().term)
+    }
+
     /// Returns the parts of the view that gossip announces.
     pub fn summary(&self) -> ConsensusSummary {
         let metrics = self.raft.metrics();

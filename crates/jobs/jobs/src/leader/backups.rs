@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use revoada_core::keyspace::{KeyRange, KeyspaceView, Revision, Txn, TxnOp};
+use revoada_core::keyspace::{Compare, CompareRelation, CompareTarget, KeyRange, KeyspaceView, Revision, Txn, TxnOp};
 use revoada_jobs_api::JobsCluster;
 use revoada_scheduler::{RestoredVolume, WorkId};
 use revoada_store::{Keyspace, KeyspaceError};
@@ -32,16 +32,29 @@ impl JobsLeader {
     }
 }
 
-/// Stores the places of volumes for the next restore of a snapshot. An empty list withdraws them.
-pub async fn announce_restored_volumes(
-    keyspace: &dyn Keyspace,
-    volumes: &[RestoredVolume],
-) -> Result<(), KeyspaceError> {
-    let operation = match volumes {
+/// Returns the write that stores the places of volumes for the next restore of a snapshot. An empty list withdraws them.
+pub fn restored_volumes_announcement(volumes: &[RestoredVolume]) -> TxnOp {
+    match volumes {
         [] => TxnOp::delete(KeyRange::One(RESTORED_VOLUMES.into())),
         _ => TxnOp::put(RESTORED_VOLUMES, encode(&volumes)),
+    }
+}
+
+/// Deletes the places that were announced before the restore at this revision. Those for a later restore stay.
+pub(super) async fn withdraw_restored_volumes(
+    keyspace: &dyn Keyspace,
+    restored: Revision,
+) -> Result<(), KeyspaceError> {
+    let is_older = Compare {
+        range: KeyRange::One(RESTORED_VOLUMES.into()),
+        target: CompareTarget::Mod(restored),
+        relation: CompareRelation::Less,
     };
-    keyspace.txn(Txn::always(vec![operation])).await.map(drop)
+    let txn = Txn {
+        compares: vec![is_older],
+        ..Txn::always(vec![restored_volumes_announcement(&[])])
+    };
+    keyspace.txn(txn).await.map(drop)
 }
 
 /// Returns the places that were announced before the restore at this revision.

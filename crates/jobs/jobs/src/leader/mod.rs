@@ -33,6 +33,7 @@ use revoada_liveness::{LoadedWork, NodeMonitor, TakenWorkStorage, WorkStorage};
 use revoada_mesh::consensus::Consensus;
 use revoada_mesh::keyspace::{EntropySource, WallClock};
 use revoada_net::backoff::Backoff;
+use revoada_node::leadership::{LeaderTerm, Leadership};
 use revoada_rpc::NodeRpc;
 use revoada_scheduler::{
     MirrorCommand, NetworkView, StoredWorkRecord, VolumeCommand, WorkCommand, WorkOutcome, WorkState,
@@ -45,7 +46,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 pub(crate) use self::agents::connected_allocation;
-pub use self::backups::{JobsLeader, announce_restored_volumes};
+pub use self::backups::{JobsLeader, restored_volumes_announcement};
 use self::batch::{ExecutedBatch, ExecutedCommand};
 use self::long_batch::LongBatchSignal;
 pub use self::stale_copy::StaleReads;
@@ -67,6 +68,8 @@ pub(crate) const DEPOSED_HEADER: &str = "x-revoada-deposed";
 pub struct LeaderSettings {
     /// Its consensus.
     pub consensus: Consensus,
+    /// The terms in which it leads.
+    pub leadership: Leadership,
     /// The cluster's keyspace.
     pub keyspace: Arc<dyn Keyspace>,
     /// The users.
@@ -94,12 +97,6 @@ pub struct LeaderSettings {
 impl LeaderSettings {
     pub(crate) fn now_ns(&self) -> u64 {
         (self.clock_ms)().saturating_mul(1_000_000)
-    }
-
-    /// Returns the Raft term, if this node leads.
-    fn leads_in(&self) -> Option<u64> {
-        let summary = self.consensus.summary();
-        summary.leads.then_some(summary.term)
     }
 }
 
@@ -129,21 +126,21 @@ pub(crate) async fn lead(
     roster: &Arc<dyn WorkRoster>,
     published: &watch::Sender<Option<Arc<LeadingTerm>>>,
 ) {
+    // Callers wait for the outcome of a commit, also during a planned change of the leader.
+    let lead = |term| lead_in(term, settings, (links, roster), published);
+    settings.leadership.while_leading_to_completion(lead).await;
+}
+
+/// Leads until a Raft term ends. A restore ends the term of the jobs before that, and the next one begins.
+async fn lead_in(
+    raft_term: LeaderTerm,
+    settings: &Arc<LeaderSettings>,
+    nodes: (&NodeRpc, &Arc<dyn WorkRoster>),
+    published: &watch::Sender<Option<Arc<LeadingTerm>>>,
+) {
     let (mut pauses, mut waited_for) = (Backoff::new(LEADER_POLL_INTERVAL, 10 * SILENCE_MIN), None);
-    loop {
-        let changes = settings.consensus.changes();
-        let Some(raft_term) = settings.leads_in() else {
-            pauses.reset();
-            // A channel that has closed would never wait.
-            tokio::join!(
-                tokio::time::timeout(SILENCE_MIN, changes),
-                tokio::time::sleep(LEADER_POLL_INTERVAL)
-            )
-            .0
-            .ok();
-            continue;
-        };
-        match TermLoop::start(settings, raft_term, (links, roster), waited_for).await {
+    while raft_term.is_current() {
+        match TermLoop::start(settings, raft_term.clone(), nodes, waited_for).await {
             Ok((term, running)) => {
                 pauses.reset();
                 published.send_replace(Some(term));
@@ -157,7 +154,7 @@ pub(crate) async fn lead(
                     }
                     _ => tracing::warn!(error = %ErrorChain(&error), "this leader cannot take over the jobs"),
                 }
-                pauses.wait().await;
+                raft_term.run(pauses.wait()).await;
             }
         }
     }
@@ -202,7 +199,7 @@ struct TermLoop {
 impl TermLoop {
     async fn start(
         settings: &Arc<LeaderSettings>,
-        raft_term: u64,
+        raft_term: LeaderTerm,
         (links, roster): (&NodeRpc, &Arc<dyn WorkRoster>),
         waited_for: Option<Revision>,
     ) -> Result<(Arc<LeadingTerm>, Self), StoreError> {
@@ -229,8 +226,8 @@ impl TermLoop {
         let cluster_epoch = settings.consensus.read_versioned(|version, _| version.epoch);
         let begin = VolumeCommand::Mirror(MirrorCommand::BeginTerm { cluster_epoch });
         execute_at_start(&storage, &mut working, WorkCommand::Volume(begin), now_ns).await?;
-        if has_places {
-            announce_restored_volumes(&*settings.keyspace, &[]).await?;
+        if let Some(restored) = restored.filter(|_| has_places) {
+            backups::withdraw_restored_volumes(&*settings.keyspace, restored).await?;
         }
         let snapshot = working.clone();
         let network = task::blocking(move || NetworkView::of_cluster(&snapshot)).await;
@@ -271,6 +268,8 @@ impl TermLoop {
     /// revision of that restore for the next term.
     async fn run(mut self) -> Option<Revision> {
         let (mut batch, mut waited_for) = (Vec::new(), None);
+        let raft_term = self.term.raft_term.clone();
+        let mut ended = std::pin::pin!(raft_term.ended());
         while self.term.is_current() {
             if self.term.restored.is_some() && self.term.began.elapsed() >= self.term.fence_silence() {
                 waited_for = self.term.restored;
@@ -296,6 +295,7 @@ impl TermLoop {
             tokio::select! {
                 _ = self.commands.recv_many(&mut batch, COMMANDS_PER_COMMIT_MAX) => {}
                 () = self.upkeep.probed() => {}
+                () = &mut ended => break,
                 () = tokio::time::sleep(pause) => {}
             }
         }

@@ -16,6 +16,7 @@ use revoada_core::fencing::FenceTiming;
 use revoada_core::keyspace::Revision;
 use revoada_jobs_api::{JobsCluster, JobsMember, JobsUnavailable, NomadApi, WorkFailure};
 use revoada_liveness::{HeartbeatTiming, MachineAnswer, NodeMonitor, WorkStorage};
+use revoada_node::leadership::LeaderTerm;
 use revoada_rpc::{NodeRpc, RpcLane};
 use revoada_scheduler::{
     JobDocument, NetworkView, WorkCommand, WorkId, WorkNode, WorkNodeStatus, WorkOutcome, WorkState,
@@ -55,7 +56,7 @@ pub struct TermState {
     pub settings: Arc<LeaderSettings>,
     pub links: NodeRpc,
     pub roster: Arc<dyn WorkRoster>,
-    pub raft_term: u64,
+    pub raft_term: LeaderTerm,
     /// A time after the last lease of any other leader was granted.
     pub began: Instant,
     /// The deadlines of the leases that this leader grants.
@@ -79,7 +80,7 @@ pub struct TermState {
 
 impl TermState {
     pub fn is_current(&self) -> bool {
-        self.storage.is_current() && self.settings.leads_in() == Some(self.raft_term)
+        self.storage.is_current() && self.raft_term.is_current()
     }
 
     /// Confirms with a majority that the term had not ended at the time of the call.

@@ -327,12 +327,13 @@ impl KubernetesNodeState {
 /// While this node leads: creates the keys if there are none, and seals them again when other nodes may have to use
 /// them.
 pub(super) async fn keep(host: Arc<KubernetesHost>) {
+    host.leadership.while_leading(|_| keep_sealed(&host)).await;
+}
+
+async fn keep_sealed(host: &KubernetesHost) {
+    let _condition = crate::conditions::LeaderCondition(&host.conditions, SEALED);
     loop {
-        let kept = match host.consensus.view().leads {
-            true => keep_once(&host).await,
-            false => Ok(()),
-        };
-        match kept {
+        match keep_once(host).await {
             Ok(()) => host.conditions.works(SEALED),
             Err(error) => host.conditions.fails_if_lasting(SEALED, &in_full(&error)),
         }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use revoada_attest::NodeId;
 use revoada_certificates::{CertificateDemand, CertificateIssuer, IssuerCluster, IssuerStopped, RecordWrite};
 use revoada_core::error::ErrorChain;
-use revoada_core::keyspace::{Compare, CompareRelation, CompareTarget, KeyRange, RangeQuery, Txn, TxnOp};
+use revoada_core::keyspace::{KeyRange, RangeQuery, TxnOp};
 use revoada_core::roles::MemberLiveness;
 use revoada_mesh::keyspace::WallClock;
 use revoada_mesh::membership::GossipView;
@@ -18,18 +18,19 @@ use revoada_mesh::runtime::Instant as _;
 use revoada_net::backoff::Backoff;
 use revoada_net::proxy_settings::ProxySettings;
 use revoada_net::random::insecure_random_u64;
-use revoada_store::{Consistency, Keyspace};
+use revoada_node::leadership::{LeaderTerm, TermWriter};
+use revoada_store::Consistency;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::secrets::{StoredSecrets, TlsSecrets};
 use super::{CertificatesNode, LOOK_INTERVAL};
-use crate::demand::{CommittedIngress, IngressDemand};
+use crate::demand::{ClearedOnDrop, CommittedIngress, IngressDemand};
 
 /// The prefix of the issuer's records.
 const RECORDS: &str = "\0ingress-certificates/";
-/// The id of the issuer that may write them. A former leader's write would otherwise be forwarded to its successor.
-const WRITER: &str = "\0ingress-certificates-writer";
+/// The fence of the issuer that may write them.
+const WRITER: &[u8] = b"\0ingress-certificates-writer";
 /// The longest wait until every ingress has a challenge. One node that is cut off must not block all certificates.
 const CHALLENGE_WAIT_MAX: Duration = Duration::from_secs(20);
 /// The time after a node's death for which it is still waited for: its ingress outlives a restart.
@@ -55,7 +56,7 @@ pub(super) struct TermCluster {
     /// A random number that tells this term from all others.
     pub id: u64,
     pub confirmations: watch::Sender<BTreeMap<NodeId, NodeConfirmation>>,
-    keyspace: Arc<dyn Keyspace>,
+    writer: TermWriter,
     demand: Arc<dyn IngressDemand>,
     gossip: watch::Receiver<GossipView>,
     clock_ms: WallClock,
@@ -85,18 +86,8 @@ impl IssuerCluster for TermCluster {
                 None => TxnOp::delete(KeyRange::One(key)),
             }
         });
-        let is_writer = Compare {
-            range: KeyRange::One(WRITER.into()),
-            target: CompareTarget::Value(self.id.to_string().into()),
-            relation: CompareRelation::default(),
-        };
-        let txn = Txn {
-            compares: vec![is_writer],
-            ..Txn::always(operations.collect())
-        };
-        let (_, answer) = self.keyspace.txn(txn).await.map_err(|error| stopped(&error))?;
-        let reason = "another node has taken over the certificates".to_owned();
-        answer.succeeded.then_some(()).ok_or(IssuerStopped { reason })
+        let committed = self.writer.commit(operations.collect()).await;
+        committed.map(drop).map_err(|error| stopped(&error))
     }
 
     async fn served(&self, version: u64) -> bool {
@@ -147,22 +138,29 @@ impl CertificatesNode {
     }
 
     pub(super) async fn issue_while_leading(&self) {
+        self.leadership
+            .while_leading(|term| self.issue_while_enabled(term))
+            .await;
+    }
+
+    async fn issue_while_enabled(&self, term: LeaderTerm) {
         let mut pauses = RESTART_PAUSE;
         loop {
             let (Some(committed), began) = (self.enabled(), Instant::now()) else {
                 sleep(LOOK_INTERVAL).await;
                 continue;
             };
-            let deposed = async {
+            let cleared = ClearedOnDrop(&self.term);
+            let disabled = async {
                 while self.enabled().is_some() {
                     sleep(LOOK_INTERVAL).await;
                 }
             };
             let failure = tokio::select! {
-                () = deposed => None,
-                Err(stopped) = Box::pin(self.issue(committed)) => Some(stopped),
+                () = disabled => None,
+                Err(stopped) = Box::pin(self.issue(&term, committed)) => Some(stopped),
             };
-            *self.term.lock() = None;
+            drop(cleared);
             if failure.is_none() || began.elapsed() > RESTART_WAIT_MAX {
                 pauses.reset();
             }
@@ -173,18 +171,21 @@ impl CertificatesNode {
         }
     }
 
-    async fn issue(&self, mut committed: Arc<CommittedIngress>) -> Result<Infallible, IssuerStopped> {
+    async fn issue(
+        &self,
+        term: &LeaderTerm,
+        mut committed: Arc<CommittedIngress>,
+    ) -> Result<Infallible, IssuerStopped> {
+        let writer = term.writer(WRITER).await.map_err(|error| stopped(&error))?;
         let cluster = Arc::new(TermCluster {
             id: insecure_random_u64(),
             confirmations: watch::Sender::default(),
-            keyspace: self.keyspace.clone(),
+            writer,
             demand: self.parts.demand.clone(),
             gossip: self.gossip.clone(),
             clock_ms: self.clock_ms.clone(),
             proxies: self.proxies.clone(),
         });
-        let claim = Txn::always(vec![TxnOp::put(WRITER, cluster.id.to_string())]);
-        self.keyspace.txn(claim).await.map_err(|error| stopped(&error))?;
         let view = self
             .keyspace
             .view(Consistency::Linearizable)

@@ -9,9 +9,9 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use revoada_attest::NodeId;
 use revoada_core::error::ErrorChain;
-use revoada_core::keyspace::{Compare, CompareRelation, CompareTarget, KeyRange, Txn, TxnOp};
 use revoada_core::roles::MemberLiveness;
 use revoada_floating::SILENCE_MIN;
+use revoada_node::leadership::{LeaderTerm, TermWriter};
 use revoada_store::Consistency;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -19,11 +19,14 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::term::{FloatingRecord, FloatingTerm, NodeFacts};
 use super::{ASSIGN_PATH, AssignRequest, CALL_TIMEOUT, FloatingMember};
+use crate::demand::ClearedOnDrop;
 use crate::node_calls;
 
 /// The key of the [`FloatingRecord`]. It exists only after `ingress enable`, which needs the feature level that it needs.
 const RECORD: &[u8] = b"\0ingress-floating";
-/// The interval of the leader's decisions. It is also the one at which other nodes look whether they lead.
+/// The fence of the leader that may write it.
+const WRITER: &[u8] = b"\0ingress-floating-writer";
+/// The interval of the leader's decisions.
 pub(super) const TICK: Duration = Duration::from_millis(50);
 /// That interval in a cluster without a floating address.
 const IDLE_TICK: Duration = Duration::from_millis(500);
@@ -64,10 +67,6 @@ impl FloatingMember {
         }
     }
 
-    fn leads(&self) -> bool {
-        self.consensus.leader() == Some(self.rpc.me())
-    }
-
     /// Returns true if the majority has just answered. A leader that is cut off must confirm no owner, because the others may have
     /// chosen another one.
     fn has_quorum(&self) -> bool {
@@ -80,6 +79,10 @@ impl FloatingMember {
     }
 
     pub(super) async fn assign_while_leading(&self) {
+        self.leadership.while_leading(|term| self.assign_in(term)).await;
+    }
+
+    async fn assign_in(&self, raft_term: LeaderTerm) {
         loop {
             let record = self.record_at_hand();
             let is_wanted = || {
@@ -88,20 +91,10 @@ impl FloatingMember {
                     .committed()
                     .is_some_and(|committed| committed.floating.is_some())
             };
-            if self.leads() && (record.is_some() || is_wanted()) {
-                let (news, _) = watch::channel(());
-                let deposed = async {
-                    while self.leads() {
-                        sleep(self.tick()).await;
-                    }
-                };
-                tokio::select! {
-                    () = deposed => {}
-                    Err(error) = Box::pin(self.lead(&news)) => {
-                        tracing::debug!(error = %ErrorChain(&*error), "cannot commit the owner of the floating address");
-                    }
-                }
-                *self.term.lock() = None;
+            if record.is_some() || is_wanted() {
+                let (news, _cleared) = (watch::Sender::new(()), ClearedOnDrop(&self.term));
+                let Err(error) = Box::pin(self.lead(&raft_term, &news)).await;
+                tracing::debug!(error = %ErrorChain(&*error), "cannot commit the owner of the floating address");
             }
             sleep(if record.is_some_and(|record| record.settings.is_some()) {
                 TICK
@@ -120,7 +113,8 @@ impl FloatingMember {
     }
 
     /// Leads until the record cannot be written. `news` wakes the calls to all nodes.
-    async fn lead(&self, news: &watch::Sender<()>) -> Result<Infallible, TermError> {
+    async fn lead(&self, raft_term: &LeaderTerm, news: &watch::Sender<()>) -> Result<Infallible, TermError> {
+        let writer = raft_term.writer(WRITER).await?;
         let stored = self
             .keyspace
             .view(Consistency::Linearizable)
@@ -133,13 +127,18 @@ impl FloatingMember {
             .transpose()?;
         *self.term.lock() = Some(FloatingTerm::new(record.unwrap_or_default(), Instant::now()));
         tokio::select! {
-            ended = self.decide(stored.map_or(0, |stored| stored.mod_revision), news) => ended,
+            ended = self.decide(&writer, stored.map_or(0, |stored| stored.mod_revision), news) => ended,
             never = self.call_nodes(news) => Ok(never),
             never = self.try_address() => Ok(never),
         }
     }
 
-    async fn decide(&self, mut revision: u64, news: &watch::Sender<()>) -> Result<Infallible, TermError> {
+    async fn decide(
+        &self,
+        writer: &TermWriter,
+        mut revision: u64,
+        news: &watch::Sender<()>,
+    ) -> Result<Infallible, TermError> {
         loop {
             let (committed, facts) = (self.parts.demand.committed(), self.node_facts());
             let next = self.with_term(|term| {
@@ -150,22 +149,8 @@ impl FloatingMember {
                 sleep(self.tick()).await;
                 continue;
             };
-            let is_unchanged = Compare {
-                range: KeyRange::One(RECORD.into()),
-                target: CompareTarget::Mod(revision),
-                relation: CompareRelation::default(),
-            };
-            let put = TxnOp::put(RECORD, serde_json::to_vec(&next)?);
-            let (written, answer) = self
-                .keyspace
-                .txn(Txn {
-                    compares: vec![is_unchanged],
-                    ..Txn::always(vec![put])
-                })
-                .await?;
-            if !answer.succeeded {
-                return Err("another leader has changed it".into());
-            }
+            // A leader of 0.8.0 does not claim the fence, and compares only the record's revision.
+            revision = writer.replace(RECORD, revision, serde_json::to_vec(&next)?).await?;
             if let Some(owner) = next.owner.filter(|_| has_moved) {
                 tracing::info!(
                     node = self.name_of(&owner),
@@ -173,7 +158,6 @@ impl FloatingMember {
                     "the floating address moves"
                 );
             }
-            revision = written;
             self.with_term(|term| term.adopt(next, Instant::now()));
             news.send_replace(());
         }
