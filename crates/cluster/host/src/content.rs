@@ -123,6 +123,12 @@ impl NodeContent {
         })
     }
 
+    /// Returns the store for the programs of Kubernetes.
+    #[cfg(feature = "kubernetes")]
+    pub fn release_store(&self) -> Arc<dyn revoada_kubernetes::ReleaseStore> {
+        Arc::new(crate::kubernetes_release::ContentReleaseStore(self.service.clone()))
+    }
+
     /// Gives untrusted nodes the images of their work.
     #[cfg(feature = "jobs")]
     pub fn serve_work(&self, rpc: &revoada_rpc::NodeRpc, jobs: &revoada_jobs::JobsService) {

@@ -19,8 +19,8 @@ use revoada_core::placement::NodeSite;
 use revoada_core::text::counted;
 use revoada_ingress::{IngressParts, IngressService};
 use revoada_jobs::{
-    AgentRole, AgentSettings, AllocationHook, HostVolume, JobsService, JobsSettings, LeaderSettings, LoopbackRegistry,
-    MirrorKey, NOMAD_PATH, NodeAddress, WorkId, WorkRoster,
+    AgentRole, AgentSettings, HostVolume, JobsService, JobsSettings, LeaderSettings, LoopbackRegistry, MirrorKey,
+    NOMAD_PATH, NodeAddress, PushedTags, WorkId, WorkRoster,
 };
 use revoada_mesh::addresses::OwnAddress;
 use revoada_mesh::consensus::Consensus;
@@ -32,6 +32,8 @@ use revoada_store::HealthCheck;
 use revoada_store::access::AuthenticatedCaller;
 use revoada_store::admin::RoleRequest;
 use revoada_store::admin::departure::{Departure, DepartureBlocker};
+use revoada_store::versions::ResourceVersions;
+use revoada_switch_peers::SwitchHandle;
 use tokio_util::sync::CancellationToken;
 
 use listener::NomadListeners;
@@ -50,6 +52,7 @@ const USUAL_REGION: &str = "global";
 /// The jobs of a node whose cluster declares the Nomad API. With the Kubernetes API, they have only volumes and routes.
 pub(crate) struct NodeJobs {
     service: JobsService,
+    role: AgentRole,
     /// The listeners of Nomad's API, until they are served. An untrusted node has none.
     listeners: Mutex<Option<NomadListeners>>,
     /// The consensus of a trusted node.
@@ -70,15 +73,21 @@ pub(crate) struct AgentPlace<'a> {
     pub proxies: ProxySettings,
     pub roster: Arc<dyn WorkRoster>,
     pub upstreams: MirroredRegistries,
-    pub hooks: Vec<Arc<dyn AllocationHook>>,
-    pub switch: Option<revoada_switch_peers::SwitchHandle>,
+    pub switch: Option<SwitchHandle>,
     /// The key with which it serves copies of mirrored volumes. An untrusted node serves none.
     pub mirror_key: Option<Arc<MirrorKey>>,
 }
 
 impl NodeJobs {
     /// Starts the jobs of a trusted node; none unless its cluster declares the Nomad or the Kubernetes API.
-    pub async fn start(node: &SubsystemContext<'_>, host: &mut HostContext<'_>) -> Result<Option<Self>, BootError> {
+    ///
+    /// `switch` is that of the node's network, and `tags` are those of the cluster's registry.
+    pub async fn start(
+        node: &SubsystemContext<'_>,
+        host: &HostContext<'_>,
+        switch: Option<SwitchHandle>,
+        tags: Option<Arc<dyn PushedTags>>,
+    ) -> Result<Option<Self>, BootError> {
         let declaration = node.cluster_file.declaration();
         let (role, region) = match (&declaration.face().spec, &host.options.store) {
             (FaceSpec::Nomad { region }, None) => (AgentRole::Tasks, region.as_str()),
@@ -103,8 +112,7 @@ impl NodeJobs {
             rpc: node.rpc.clone(),
             proxies: node.proxies.clone(),
             roster: host.roster.clone(),
-            hooks: std::mem::take(&mut host.hooks),
-            switch: host.switch.clone(),
+            switch,
             mirror_key: Some(Arc::new(MirrorKey {
                 public: *node.member.key().id().as_bytes(),
                 pkcs8: node.member.key().to_pkcs8_der(),
@@ -123,25 +131,16 @@ impl NodeJobs {
             clock_ms: node.clock_ms.clone(),
             entropy: node.entropy.clone(),
             metrics: host.metrics.clone(),
-            tags: host.tags.take(),
+            tags,
             stale: revoada_jobs::StaleReads::default(),
         };
         let mut jobs = Self::start_agent(place, Some(leader)).await?;
         *jobs.listeners.get_mut() = listeners;
-        if role == AgentRole::Volumes {
-            #[cfg(feature = "kubernetes")]
-            {
-                host.volumes = Some(Arc::new(crate::pod_volumes::PodVolumes(jobs.service.clone())));
-            }
-            return Ok(Some(jobs));
+        if role == AgentRole::Tasks {
+            let service = jobs.service.clone();
+            let is_alive = move |node: &NodeId| service.is_alive(node);
+            node.member.untrusted().set_liveness(Some(Arc::new(is_alive)));
         }
-        // The Pods that users apply run as jobs.
-        host.versions = jobs.service.running_resources_of(host.versions.clone());
-        let (service, of_node) = (jobs.service.clone(), host.metrics.clone());
-        host.metrics = Arc::new(move || service.metrics() + &of_node());
-        let service = jobs.service.clone();
-        let is_alive = move |node: &NodeId| service.is_alive(node);
-        node.member.untrusted().set_liveness(Some(Arc::new(is_alive)));
         Ok(Some(jobs))
     }
 
@@ -156,24 +155,20 @@ impl NodeJobs {
         let consensus = leader.as_ref().map(|leader| leader.consensus.clone());
         let settings = JobsSettings {
             agent: agent_settings(&place, place.rpc.me(), &folder).map_err(failed)?,
-            hooks: place.hooks,
             rpc: place.rpc,
             roster: place.roster,
             leader,
         };
         Ok(Self {
             service: Box::pin(JobsService::start(settings)).await.map_err(failed)?,
+            role: place.role,
             listeners: Mutex::default(),
             consensus,
         })
     }
 
-    /// Makes the subsystem that serves the routes of these jobs, and adds its metrics to the node's.
-    pub fn ingress(
-        &self,
-        node: &SubsystemContext<'_>,
-        host: &mut HostContext<'_>,
-    ) -> Result<IngressService, BootError> {
+    /// Makes the subsystem that serves the routes of these jobs.
+    pub fn ingress(&self, node: &SubsystemContext<'_>, host: &HostContext<'_>) -> Result<IngressService, BootError> {
         let program = own_program().map_err(|source| BootError::Folder {
             verb: "run the ingress in",
             path: node.folder.to_owned(),
@@ -186,10 +181,24 @@ impl NodeJobs {
             resources: host.resources.clone(),
             jobs: self.service.clone(),
         };
-        let ingress = IngressService::new(node, parts);
-        let (own, of_node) = (ingress.clone(), host.metrics.clone());
-        host.metrics = Arc::new(move || own.metrics() + &of_node());
-        Ok(ingress)
+        Ok(IngressService::new(node, parts))
+    }
+
+    /// Returns the resources as the APIs use them: in a cluster that runs jobs, the Pods that users apply run as jobs.
+    pub fn running_resources_of(&self, stored: Arc<dyn ResourceVersions>) -> Arc<dyn ResourceVersions> {
+        match self.role {
+            AgentRole::Tasks => self.service.running_resources_of(stored),
+            AgentRole::Volumes => stored,
+        }
+    }
+
+    /// Returns the volumes for PersistentVolumes; none unless the cluster declares the Kubernetes API.
+    #[cfg(feature = "kubernetes")]
+    pub fn pod_volumes(&self) -> Option<Arc<dyn revoada_kubernetes::volume_store::VolumeStore>> {
+        match self.role {
+            AgentRole::Tasks => None,
+            AgentRole::Volumes => Some(Arc::new(crate::pod_volumes::PodVolumes(self.service.clone()))),
+        }
     }
 
     /// Returns the service, which knows the images that each node needs.
@@ -248,6 +257,13 @@ impl Subsystem for NodeJobs {
             ok: false,
             detail,
         })
+    }
+
+    fn metrics(&self) -> String {
+        match self.role {
+            AgentRole::Tasks => self.service.metrics(),
+            AgentRole::Volumes => String::new(),
+        }
     }
 
     /// Refuses the removal of a node that has the last copy in sync of a mirrored volume.

@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use revoada_core::cluster_file::ClusterFile;
 use revoada_core::fencing::FenceTiming;
+use revoada_kubernetes::volume_store::VolumeStore;
 use revoada_kubernetes::{
     EtcdSocket, Kubernetes, KubernetesContext, KubernetesPlace, KubernetesSettings, KubernetesSettingsError,
-    KubernetesSubsystem,
+    KubernetesSubsystem, ReleaseStore,
 };
 use revoada_node::SubsystemContext;
 use revoada_node::fencing::{Fencing, FencingOptions, FencingSubsystem};
@@ -16,6 +17,7 @@ use crate::boot::BootError;
 use crate::config::{EtcdBounds, NodeConfig};
 use crate::folder_entries::FENCE_FILE;
 use crate::host_context::HostContext;
+use crate::https::KubernetesGateway;
 use crate::listen;
 
 impl From<KubernetesSettingsError> for BootError {
@@ -82,12 +84,27 @@ pub(crate) fn fencing(node: &SubsystemContext<'_>, host: &HostContext<'_>) -> Re
     Fencing::open(options).map(FencingSubsystem).map_err(unreadable)
 }
 
+/// What Kubernetes needs from other subsystems.
+pub(crate) struct KubernetesParts {
+    pub fencing: Arc<Fencing>,
+    /// The volumes for PersistentVolumes; none in a build without jobs.
+    pub volumes: Option<Arc<dyn VolumeStore>>,
+    /// The store of its programs; none on a node without content.
+    pub release: Option<Arc<dyn ReleaseStore>>,
+}
+
+/// The subsystem, and the way of users' connections to it.
+pub(crate) struct StartedKubernetes {
+    pub subsystem: KubernetesSubsystem,
+    pub gateway: KubernetesGateway,
+}
+
 /// Creates the subsystem, and starts Kubernetes if the cluster declares it.
 pub(crate) fn start(
     node: &SubsystemContext<'_>,
     host: &HostContext<'_>,
-    fencing: Arc<Fencing>,
-) -> Result<KubernetesSubsystem, BootError> {
+    parts: KubernetesParts,
+) -> Result<StartedKubernetes, BootError> {
     let (key, consensus) = (node.member.key(), node.member.consensus());
     let settings = settings(
         &host.options.config,
@@ -95,7 +112,7 @@ pub(crate) fn start(
         node.member.address().get().ip(),
     )?;
     let is_managed = node.cluster_file.declaration().face().spec.has_managed_programs();
-    if is_managed && host.release.is_none() {
+    if is_managed && parts.release.is_none() {
         let what = "the cluster declares managedPrograms: enable the feature `content` of the crate revoada".to_owned();
         return Err(BootError::Unsupported { what });
     }
@@ -107,7 +124,7 @@ pub(crate) fn start(
             leadership: node.leadership.clone(),
             view: node.view.clone(),
             reported: host.components.clone(),
-            fencing,
+            fencing: parts.fencing,
             clock_ms: node.clock_ms.clone(),
             etcd: EtcdSocket {
                 bind: |path| listen::bind_control(path).map_err(Into::into),
@@ -117,12 +134,13 @@ pub(crate) fn start(
             access: node.access.clone(),
             audit: node.audit.clone(),
             proxies: node.proxies.clone(),
-            volumes: host.volumes.clone(),
-            release: host.release.clone().filter(|_| is_managed),
+            volumes: parts.volumes,
+            release: parts.release.filter(|_| is_managed),
         };
-        let started = Kubernetes::start(settings, context);
-        host.gateway.0.get_or_init(|| started.user_proxy.clone());
-        started
+        Kubernetes::start(settings, context)
     });
-    Ok(KubernetesSubsystem::new(key.clone(), consensus.clone(), running))
+    Ok(StartedKubernetes {
+        gateway: KubernetesGateway(running.as_ref().map(|running| running.user_proxy.clone())),
+        subsystem: KubernetesSubsystem::new(key.clone(), consensus.clone(), running),
+    })
 }

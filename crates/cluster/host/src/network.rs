@@ -31,10 +31,10 @@ impl PortChecks for FirewallChecks {
     }
 }
 
-/// Starts the network of a trusted node, and leaves its switch for the agent; none unless the node runs jobs.
+/// Starts the network of a trusted node; none unless the node runs jobs.
 pub(crate) async fn start(
     node: &SubsystemContext<'_>,
-    host: &mut HostContext<'_>,
+    host: &HostContext<'_>,
 ) -> Result<Option<NodeNetwork>, BootError> {
     let face = &node.cluster_file.declaration().face().spec;
     let (FaceSpec::Nomad { .. }, None) = (face, &host.options.store) else {
@@ -42,7 +42,6 @@ pub(crate) async fn start(
     };
     let address = node.member.address().clone();
     let settings = settings(&host.options.config, &node.rpc, host.roster.clone(), address).await?;
-    host.switch = Some(settings.switch.clone());
     Ok(Some(NodeNetwork::new(NetworkSettings {
         is_trusted: true,
         ..settings

@@ -8,20 +8,26 @@ use revoada_mesh::transport::{ConnectionHandler, NodeProtocol};
 use revoada_node::subsystem::{AttachedSubsystems, Subsystem, SubsystemList, SubsystemStop};
 use revoada_node::{AuditPages, SubsystemContext};
 use revoada_store::audit::read_page;
+use revoada_store::versions::ResourceVersions;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::boot::BootError;
 use crate::host_context::HostContext;
-use crate::https::HttpsSubsystem;
+use crate::https::{HttpsSubsystem, KubernetesGateway};
 use crate::outdated_unit::OutdatedUnit;
 use crate::rpc::RpcSubsystem;
 
-/// Starts the subsystems of a trusted node. Each may use those before it.
-pub(crate) async fn start(
-    node: &SubsystemContext<'_>,
-    host: &mut HostContext<'_>,
-) -> Result<NodeSubsystems, BootError> {
+/// The subsystems of a trusted node, and what its APIs need from them.
+pub(crate) struct StartedSubsystems {
+    pub list: NodeSubsystems,
+    /// The resources, as the APIs use them.
+    pub versions: Arc<dyn ResourceVersions>,
+    pub gateway: KubernetesGateway,
+}
+
+/// Starts the subsystems of a trusted node. Each gets what it needs from earlier ones as arguments.
+pub(crate) async fn start(node: &SubsystemContext<'_>, host: &HostContext<'_>) -> Result<StartedSubsystems, BootError> {
     let mut list = NodeSubsystems::default();
     list.add(RpcSubsystem(node.rpc.clone()));
     list.add(audit_pages(node));
@@ -31,15 +37,6 @@ pub(crate) async fn start(
     let content = list.add_if(crate::content::NodeContent::start(node, host).await?);
     #[cfg(feature = "content")]
     list.add(crate::program_upgrade::NodeRollout::new(node, host, content.as_deref()));
-    #[cfg(all(feature = "content", feature = "jobs"))]
-    if let Some(content) = &content {
-        host.tags = Some(content.pushed_tags());
-    }
-    #[cfg(all(feature = "content", feature = "kubernetes"))]
-    if let Some(content) = &content {
-        let store = crate::kubernetes_release::ContentReleaseStore(content.service().clone());
-        host.release = Some(Arc::new(store));
-    }
     #[cfg(not(feature = "content"))]
     if let Some(why) = crate::served::unserved_content(node.cluster_file.declaration()) {
         tracing::warn!("{why}");
@@ -47,7 +44,14 @@ pub(crate) async fn start(
     #[cfg(feature = "jobs")]
     let network = list.add_if(crate::network::start(node, host).await?);
     #[cfg(feature = "jobs")]
-    let jobs = list.add_if(crate::jobs::NodeJobs::start(node, host).await?);
+    let jobs = {
+        #[cfg(feature = "content")]
+        let tags = content.as_ref().map(|content| content.pushed_tags());
+        #[cfg(not(feature = "content"))]
+        let tags = None;
+        let switch = network.as_ref().map(|network| network.switch());
+        list.add_if(crate::jobs::NodeJobs::start(node, host, switch, tags).await?)
+    };
     #[cfg(feature = "jobs")]
     let ingress = list.add_if(jobs.as_ref().map(|jobs| jobs.ingress(node, host)).transpose()?);
     #[cfg(feature = "jobs")]
@@ -62,22 +66,45 @@ pub(crate) async fn start(
     #[cfg(feature = "backup")]
     list.add(backups(node, host, content.as_deref(), jobs.as_deref()));
     #[cfg(all(feature = "content", feature = "jobs"))]
-    if let Some((content, jobs)) = content.zip(jobs) {
+    if let Some((content, jobs)) = content.as_ref().zip(jobs.as_ref()) {
         content.serve_work(&node.rpc, jobs.service());
     }
     #[cfg(feature = "kubernetes")]
-    {
-        let fencing = list.add(crate::kubernetes::fencing(node, host)?);
-        let kubernetes = crate::kubernetes::start(node, host, fencing.0.clone())?;
+    let gateway = {
+        let parts = crate::kubernetes::KubernetesParts {
+            fencing: list.add(crate::kubernetes::fencing(node, host)?).0.clone(),
+            #[cfg(feature = "jobs")]
+            volumes: jobs.as_ref().and_then(|jobs| jobs.pod_volumes()),
+            #[cfg(not(feature = "jobs"))]
+            volumes: None,
+            #[cfg(feature = "content")]
+            release: content.as_ref().map(|content| content.release_store()),
+            #[cfg(not(feature = "content"))]
+            release: None,
+        };
+        let kubernetes = crate::kubernetes::start(node, host, parts)?;
         #[cfg(feature = "jobs")]
         list.add_if(crate::kubernetes_traffic::KubernetesTraffic::new(
             node,
             ingress,
-            &kubernetes,
+            &kubernetes.subsystem,
         ));
-        list.add(kubernetes);
-    }
-    Ok(list)
+        list.add(kubernetes.subsystem);
+        kubernetes.gateway
+    };
+    #[cfg(not(feature = "kubernetes"))]
+    let gateway = KubernetesGateway::default();
+    let versions = host.versions.clone();
+    #[cfg(feature = "jobs")]
+    let versions = match jobs {
+        Some(jobs) => jobs.running_resources_of(versions),
+        None => versions,
+    };
+    Ok(StartedSubsystems {
+        list,
+        versions,
+        gateway,
+    })
 }
 
 /// Makes the subsystem of backups in a restic repository.
@@ -135,6 +162,19 @@ impl NodeSubsystems {
         self.0.iter().fold(Router::new(), |all, one| all.merge(one.routes()))
     }
 
+    /// Returns the source of `/metrics`: those of the complete list, and then `of_node`, which has the end marker. It does not
+    /// keep the subsystems alive.
+    pub fn metrics_before(
+        &self,
+        of_node: Arc<dyn Fn() -> String + Send + Sync>,
+    ) -> Arc<dyn Fn() -> String + Send + Sync> {
+        let list = Arc::downgrade(&self.0);
+        Arc::new(move || {
+            let running = list.upgrade().unwrap_or_default();
+            running.iter().map(|one| one.metrics()).collect::<String>() + &of_node()
+        })
+    }
+
     pub fn protocols(&self) -> BTreeMap<NodeProtocol, ConnectionHandler> {
         self.0.iter().flat_map(|one| one.protocols()).collect()
     }
@@ -175,6 +215,10 @@ mod tests {
             self.0
         }
 
+        fn metrics(&self) -> String {
+            format!("{} 1\n", self.0)
+        }
+
         async fn run(&self, _: CancellationToken) {
             self.1.lock().push(format!("run {}", self.0));
         }
@@ -186,6 +230,17 @@ mod tests {
         async fn stop(&self, _: SubsystemStop) {
             self.1.lock().push(format!("stop {}", self.0));
         }
+    }
+
+    #[test]
+    fn the_metrics_of_running_subsystems_come_before_the_end_marker() {
+        let mut list = NodeSubsystems::default();
+        list.add(Recording("a", Arc::default()));
+        list.add(Recording("b", Arc::default()));
+        let metrics = list.metrics_before(Arc::new(|| "node 1\n# EOF\n".to_owned()));
+        assert_eq!(metrics(), "a 1\nb 1\nnode 1\n# EOF\n");
+        drop(list);
+        assert_eq!(metrics(), "node 1\n# EOF\n");
     }
 
     #[tokio::test]

@@ -48,6 +48,11 @@ pub trait Subsystem: Send + Sync {
         None
     }
 
+    /// Returns its part of this node's `/metrics`, in Prometheus' text format without an end marker.
+    fn metrics(&self) -> String {
+        String::new()
+    }
+
     /// Returns the port of a node that sends heartbeats, if other nodes cannot connect to it.
     fn closed_node_port(&self, _node: &NodeId) -> Option<u16> {
         None

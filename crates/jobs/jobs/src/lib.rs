@@ -31,8 +31,8 @@ pub use images::images_of_jobs;
 pub use leader::{JobsLeader, LeaderSettings, StaleReads, restored_volumes_announcement};
 pub use message::nomad_refusal;
 pub use revoada_agent::{
-    AgentRole, AgentSettings, AllocationHook, CopyMethod, LoopbackRegistry, MirrorKey, NodeAddress, NodeBackupEvent,
-    NodeBackupOrder, OrderedVolume, PodVolumeUse, PublishError, SavedVolume, VolumeRestoreOrder,
+    AgentRole, AgentSettings, CopyMethod, LoopbackRegistry, MirrorKey, NodeAddress, NodeBackupEvent, NodeBackupOrder,
+    OrderedVolume, PodVolumeUse, PublishError, SavedVolume, VolumeRestoreOrder,
 };
 pub use revoada_jobs_api::{JobsMember, WorkFailure};
 pub use revoada_scheduler::{HostVolume, WorkId};

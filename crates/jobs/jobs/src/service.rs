@@ -9,7 +9,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use revoada_agent::{AgentSettings, AllocationHook, NodeAgent};
+use revoada_agent::{AgentSettings, NodeAgent};
 use revoada_attest::NodeId;
 use revoada_core::resource::Resource;
 use revoada_rpc::{NodeRpc, RpcLane};
@@ -27,8 +27,6 @@ use crate::roster::WorkRoster;
 pub struct JobsSettings {
     /// The settings of its agent. The service replaces `peers`.
     pub agent: AgentSettings,
-    /// The hooks of other subsystems, in the order in which they prepare an allocation.
-    pub hooks: Vec<Arc<dyn AllocationHook>>,
     /// Its calls to other nodes. The service answers those that no other subsystem has a route for.
     pub rpc: NodeRpc,
     /// The nodes of its cluster.
@@ -71,7 +69,6 @@ impl JobsService {
     pub async fn start(settings: JobsSettings) -> io::Result<Self> {
         let JobsSettings {
             mut agent,
-            hooks,
             rpc,
             roster,
             leader,
@@ -89,7 +86,7 @@ impl JobsService {
         }));
         let shared = Arc::new(SharedJobsService {
             link: AgentLink {
-                agent: Box::pin(NodeAgent::start(agent, hooks)).await?,
+                agent: Box::pin(NodeAgent::start(agent, Vec::new())).await?,
                 links: rpc,
                 roster,
                 leader: watch::Sender::new(None),

@@ -92,15 +92,6 @@ impl IngressService {
     pub async fn follow_kubernetes(&self, api: &dyn KubernetesApi, options: &KubernetesTrafficOptions) {
         Box::pin(self.0.follow_kubernetes(api, options)).await;
     }
-
-    /// Returns the metrics of this node's ingress, in Prometheus' text format without an end marker.
-    pub fn metrics(&self) -> String {
-        let known = self.0.view.borrow().clone().filter(|known| known.view.table.is_some());
-        let render = |known: Arc<crate::message::VersionedView>| {
-            crate::metrics::render(&known.view.status.routes, &self.0.serving.counters())
-        };
-        known.map(render).unwrap_or_default()
-    }
 }
 
 #[async_trait]
@@ -128,6 +119,14 @@ impl Subsystem for IngressService {
             ""
         };
         Some(HealthCheck::warning(NAME, &format!("{first}{more}")))
+    }
+
+    fn metrics(&self) -> String {
+        let known = self.0.view.borrow().clone().filter(|known| known.view.table.is_some());
+        let render = |known: Arc<crate::message::VersionedView>| {
+            crate::metrics::render(&known.view.status.routes, &self.0.serving.counters())
+        };
+        known.map(render).unwrap_or_default()
     }
 
     async fn run(&self, _: CancellationToken) {

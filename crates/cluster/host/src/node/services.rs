@@ -34,7 +34,7 @@ use crate::listen::{self, ControlSocket, ServiceSlot};
 use crate::options::NodeOptions;
 use crate::page::{PageContext, PageSlot};
 use crate::rpc::MemberRoster;
-use crate::subsystems::{self, NodeSubsystems};
+use crate::subsystems::{self, NodeSubsystems, StartedSubsystems};
 use crate::versions;
 
 /// All parts of a node that run between its start and its stop.
@@ -83,9 +83,13 @@ impl NodeServices {
         let etcd = node
             .serves_etcd
             .then(|| EtcdApi::new(options, node, &working, stopping.subscribe()));
-        let mut host = host_context(options, node, &working, &bound, etcd.as_ref());
+        let host = host_context(options, node, &working, &bound, etcd.as_ref());
         let context = subsystem_context(options, node, &working, host.roster.clone());
-        let subsystems = subsystems::start(&context, &mut host).await?;
+        let StartedSubsystems {
+            list: subsystems,
+            versions,
+            gateway,
+        } = subsystems::start(&context, &host).await?;
         subsystems.attach_to(&working.member.subsystems);
 
         let (mut tasks, listeners, page) = (JoinSet::new(), CancellationToken::new(), PageSlot::default());
@@ -100,14 +104,7 @@ impl NodeServices {
         let mut routes = working.backend_routes.merge(subsystems.routes());
         if let Some(https) = bound.https {
             let (access, cluster) = (working.access.clone(), node.cluster_file.digest());
-            tasks.spawn(https.serve(
-                slot.clone(),
-                page.clone(),
-                access,
-                cluster,
-                host.gateway,
-                listeners.clone(),
-            ));
+            tasks.spawn(https.serve(slot.clone(), page.clone(), access, cluster, gateway, listeners.clone()));
         }
         if let Some(etcd) = etcd {
             etcd.run(bound.etcd, &mut tasks, &listeners);
@@ -121,12 +118,12 @@ impl NodeServices {
 
         let api = ApiContext {
             backends: CallerBackends {
-                versions: host.versions,
+                versions,
                 access: working.access,
                 audit: working.audit,
             },
             admin: working.member.admin.clone(),
-            metrics: host.metrics,
+            metrics: subsystems.metrics_before(host.metrics),
             stopping: stopping.subscribe(),
             spool: node.start.spool.clone(),
             routes,
@@ -287,16 +284,5 @@ fn host_context<'a>(
         certificates: bound.https.as_ref().map(|https| https.certificates.clone()),
         components: working.components.clone(),
         etcd: etcd.map(|etcd| etcd.handler.clone()),
-        gateway: Default::default(),
-        #[cfg(feature = "kubernetes")]
-        release: None,
-        #[cfg(feature = "jobs")]
-        tags: None,
-        #[cfg(feature = "jobs")]
-        switch: None,
-        #[cfg(feature = "jobs")]
-        hooks: Vec::new(),
-        #[cfg(feature = "kubernetes")]
-        volumes: None,
     }
 }

@@ -56,7 +56,6 @@ impl UntrustedWork<'_> {
             proxies: crate::proxies::of_node(&options.config, self.cluster_file, roster.clone()),
             roster,
             upstreams: self.upstreams(),
-            hooks: Vec::new(),
             switch: Some(network.switch()),
             mirror_key: None,
         };
