@@ -92,7 +92,7 @@ fn version_of<'a>(allocation: &Allocation, assignment: &'a NodeAssignment) -> Op
 
 impl NodeAgent {
     /// Detects the drivers, and adopts the tasks that still run. It starts no task before the first assignment.
-    /// `hooks` are those of other subsystems, which prepare after the network and the volumes.
+    /// `hooks` prepare after the network and the volumes. Only tests pass any.
     ///
     /// # Errors
     /// The folder cannot be created.
