@@ -204,11 +204,11 @@ impl Subsystem for NodeContent {
 
     /// The warning has only numbers, because every user may read it. It is no failed check, with which one lost file would
     /// stop each rolling restart, and make all nodes answer probes with 503.
-    fn health(&self, _now_ms: u64) -> Option<HealthCheck> {
+    fn health(&self, _now_ms: u64) -> Vec<HealthCheck> {
         let losses = self.service.losses();
         let losses = losses.borrow();
         if losses.is_empty() {
-            return None;
+            return Vec::new();
         }
         let problem = format!(
             "{} and {} have no complete copy on the reachable nodes (see the leader's log): start the nodes that are \
@@ -216,7 +216,7 @@ impl Subsystem for NodeContent {
             counted(losses.files.len() as u64, "file", "files"),
             counted(losses.images.len() as u64, "pushed image", "pushed images"),
         );
-        Some(HealthCheck::warning(self.name(), &problem))
+        vec![HealthCheck::warning(self.name(), &problem)]
     }
 
     async fn run(&self, shutdown: CancellationToken) {

@@ -239,24 +239,13 @@ impl Subsystem for NodeJobs {
         futures::join!(self.service.run(), listen);
     }
 
-    /// The check has only a number, because every user may read it.
-    fn health(&self, _now_ms: u64) -> Option<HealthCheck> {
-        let detail = match (self.service.unmountable_mirrors(), self.service.degraded_mirrors()) {
-            (0, 0) => return Some(HealthCheck::warning("container-range", &self.service.range_conflict()?)),
-            (0, count) => format!(
-                "{} too few copies in sync: `revoada volume list -A` shows the copies",
-                counted(count.into(), "mirrored volume has", "mirrored volumes have")
-            ),
-            (count, _) => format!(
-                "{} cannot be mounted: `revoada volume list -A` shows why",
-                counted(count.into(), "mirrored volume", "mirrored volumes")
-            ),
-        };
-        Some(HealthCheck {
-            name: "volumes".to_owned(),
-            ok: false,
-            detail,
-        })
+    fn health(&self, _now_ms: u64) -> Vec<HealthCheck> {
+        let jobs = &self.service;
+        problems(
+            jobs.unmountable_mirrors(),
+            jobs.degraded_mirrors(),
+            &jobs.range_conflicts(),
+        )
     }
 
     fn metrics(&self) -> String {
@@ -294,6 +283,31 @@ impl Subsystem for NodeJobs {
     async fn stop(&self, reason: SubsystemStop) {
         self.service.stop(reason == SubsystemStop::Removed).await;
     }
+}
+
+/// Returns a check for each problem. Those of mirrored volumes have only a number, because every user may read them.
+fn problems(unmountable: u32, degraded: u32, range_conflicts: &[String]) -> Vec<HealthCheck> {
+    let failed = |detail| HealthCheck {
+        name: "volumes".to_owned(),
+        ok: false,
+        detail,
+    };
+    let mut checks = Vec::new();
+    if unmountable > 0 {
+        checks.push(failed(format!(
+            "{} cannot be mounted: `revoada volume list -A` shows why",
+            counted(unmountable.into(), "mirrored volume", "mirrored volumes")
+        )));
+    }
+    if degraded > 0 {
+        checks.push(failed(format!(
+            "{} too few copies in sync: `revoada volume list -A` shows the copies",
+            counted(degraded.into(), "mirrored volume has", "mirrored volumes have")
+        )));
+    }
+    let warning = |conflict: &String| HealthCheck::warning("container-range", conflict);
+    checks.extend(range_conflicts.iter().map(warning));
+    checks
 }
 
 fn agent_settings(place: &AgentPlace<'_>, node: NodeId, folder: &Path) -> io::Result<AgentSettings> {
@@ -357,4 +371,23 @@ pub(crate) fn own_program() -> io::Result<PathBuf> {
         .and_then(|path| path.strip_suffix(" (deleted)"))
         .map(PathBuf::from);
     Ok(replaced.unwrap_or(path))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_problem_hides_another() {
+        assert!(problems(0, 0, &[]).is_empty());
+        let checks = problems(1, 2, &["a overlaps".to_owned(), "b overlaps".to_owned()]);
+        let line = |check: &HealthCheck| format!("{} {}: {}", check.name, check.ok, check.detail);
+        let expected = [
+            "volumes false: 1 mirrored volume cannot be mounted: `revoada volume list -A` shows why",
+            "volumes false: 2 mirrored volumes have too few copies in sync: `revoada volume list -A` shows the copies",
+            "container-range true: warning: a overlaps",
+            "container-range true: warning: b overlaps",
+        ];
+        assert_eq!(checks.iter().map(line).collect::<Vec<_>>(), expected);
+    }
 }

@@ -38,8 +38,8 @@ impl Subsystem for OutdatedUnit {
         "unit"
     }
 
-    fn health(&self, _now_ms: u64) -> Option<HealthCheck> {
-        Some(HealthCheck::warning(self.name(), &self.warning))
+    fn health(&self, _now_ms: u64) -> Vec<HealthCheck> {
+        vec![HealthCheck::warning(self.name(), &self.warning)]
     }
 }
 

@@ -43,9 +43,9 @@ pub trait Subsystem: Send + Sync {
         None
     }
 
-    /// Returns a problem of the cluster as a whole, for `status` and `health`.
-    fn health(&self, _now_ms: u64) -> Option<HealthCheck> {
-        None
+    /// Returns all problems that it knows of the cluster as a whole, for `status` and `health`.
+    fn health(&self, _now_ms: u64) -> Vec<HealthCheck> {
+        Vec::new()
     }
 
     /// Returns its part of this node's `/metrics`, in Prometheus' text format without an end marker.

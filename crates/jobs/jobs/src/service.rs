@@ -180,11 +180,15 @@ impl JobsService {
         self.0.term.borrow().as_ref().map(|term| term.is_ready(node))
     }
 
-    /// Describes a machine whose routes overlap the range of the containers' addresses. Only the leader knows other machines.
-    pub fn range_conflict(&self) -> Option<String> {
-        if let Some(leader) = self.leading() {
-            return leader.cluster().states().borrow().range_conflicts().into_iter().next();
+    /// Describes each machine whose routes overlap the range of the containers' addresses. Only the leader knows other machines.
+    pub fn range_conflicts(&self) -> Vec<String> {
+        match self.leading() {
+            Some(leader) => leader.cluster().states().borrow().range_conflicts(),
+            None => Vec::from_iter(self.own_range_conflict()),
         }
+    }
+
+    fn own_range_conflict(&self) -> Option<String> {
         let (agent, own) = (&self.0.link.agent, self.roster().standing(&self.links().me())?);
         let range = agent.network_view().borrow().range()?;
         range.conflict_with(&own.name, &agent.fingerprint().borrow())

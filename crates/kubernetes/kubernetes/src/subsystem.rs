@@ -73,13 +73,13 @@ impl Subsystem for KubernetesSubsystem {
         }
     }
 
-    fn health(&self, now_ms: u64) -> Option<HealthCheck> {
-        let detail = key_store::expiry_warning(&self.consensus, now_ms)?;
-        Some(HealthCheck {
+    fn health(&self, now_ms: u64) -> Vec<HealthCheck> {
+        let failed = |detail| HealthCheck {
             name: "certificates".to_owned(),
             ok: false,
             detail,
-        })
+        };
+        Vec::from_iter(key_store::expiry_warning(&self.consensus, now_ms).map(failed))
     }
 
     async fn run(&self, _: CancellationToken) {

@@ -125,13 +125,13 @@ impl Subsystem for IngressCertificates {
         NAME
     }
 
-    fn health(&self, _: u64) -> Option<HealthCheck> {
+    fn health(&self, _: u64) -> Vec<HealthCheck> {
         let warning = match self.0.term() {
             Some(term) => term.issuer.published().borrow().warning.clone(),
             None => self.0.warning.lock().clone(),
         };
         // A failing check would stop rolling restarts, which cannot help.
-        warning.map(|warning| HealthCheck::warning(NAME, &warning))
+        Vec::from_iter(warning.map(|warning| HealthCheck::warning(NAME, &warning)))
     }
 
     async fn run(&self, _: CancellationToken) {

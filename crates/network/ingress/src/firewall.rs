@@ -344,10 +344,10 @@ impl Subsystem for FirewallWatch {
         NAME
     }
 
-    fn health(&self, _: u64) -> Option<HealthCheck> {
+    fn health(&self, _: u64) -> Vec<HealthCheck> {
         let reports = self.0.reports().into_iter();
         let named = reports.filter_map(|(node, closed)| Some((self.0.name_of(&node)?, closed)));
-        Some(HealthCheck::warning(NAME, &board::warning(named.collect())?))
+        Vec::from_iter(board::warning(named.collect()).map(|warning| HealthCheck::warning(NAME, &warning)))
     }
 
     fn closed_node_port(&self, node: &NodeId) -> Option<u16> {

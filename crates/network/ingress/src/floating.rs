@@ -238,14 +238,10 @@ impl Subsystem for FloatingAddress {
         NAME
     }
 
-    fn health(&self, _: u64) -> Option<HealthCheck> {
-        let (warning, _) = self
-            .0
-            .warning
-            .lock()
-            .clone()
-            .filter(|(_, at)| at.elapsed() < CALL_TIMEOUT)?;
-        Some(HealthCheck::warning(NAME, &warning))
+    fn health(&self, _: u64) -> Vec<HealthCheck> {
+        let last = self.0.warning.lock().clone();
+        let recent = last.filter(|(_, at)| at.elapsed() < CALL_TIMEOUT);
+        Vec::from_iter(recent.map(|(warning, _)| HealthCheck::warning(NAME, &warning)))
     }
 
     async fn run(&self, _: CancellationToken) {

@@ -104,21 +104,15 @@ impl Subsystem for IngressService {
         crate::api::routes(self.0.clone())
     }
 
-    fn health(&self, _now_ms: u64) -> Option<HealthCheck> {
-        let known = self.0.view.borrow().clone()?;
-        let nodes = known.view.status.nodes.iter();
-        let mut problems = nodes.flat_map(|node| {
-            node.problems
-                .iter()
-                .map(|problem| format!("on {}, {problem}", node.name))
-        });
-        let first = problems.next()?;
-        let more = if problems.next().is_some() {
-            "; `revoada ingress` shows more"
-        } else {
-            ""
-        };
-        Some(HealthCheck::warning(NAME, &format!("{first}{more}")))
+    fn health(&self, _now_ms: u64) -> Vec<HealthCheck> {
+        let known = self.0.view.borrow().clone();
+        let mut checks = Vec::new();
+        for node in known.iter().flat_map(|known| &known.view.status.nodes) {
+            for problem in &node.problems {
+                checks.push(HealthCheck::warning(NAME, &format!("on {}, {problem}", node.name)));
+            }
+        }
+        checks
     }
 
     fn metrics(&self) -> String {

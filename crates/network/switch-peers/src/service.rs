@@ -123,8 +123,9 @@ impl Subsystem for NodeNetwork {
             .with_state(Arc::clone(&self.0))
     }
 
-    fn health(&self, _: u64) -> Option<HealthCheck> {
-        Some(HealthCheck::warning("network", &self.0.board.warning(&self.0.node)?))
+    fn health(&self, _: u64) -> Vec<HealthCheck> {
+        let warning = self.0.board.warning(&self.0.node);
+        Vec::from_iter(warning.map(|warning| HealthCheck::warning("network", &warning)))
     }
 
     async fn run(&self, _: CancellationToken) {

@@ -10,8 +10,16 @@ const NAME: &str = "backup";
 /// The least time that a backup may take before it is overdue.
 const GRACE_MS_MIN: u64 = 60_000;
 
-/// Returns the problem of a cluster's backups, if there is one.
-pub(crate) fn problem(schedule: &BackupSchedule, now_ms: u64) -> Option<HealthCheck> {
+/// Returns the problems of a cluster's backups.
+pub(crate) fn problems(schedule: &BackupSchedule, now_ms: u64) -> Vec<HealthCheck> {
+    let has_warnings = schedule.last.as_ref().is_some_and(|last| !last.warnings.is_empty());
+    let warning = "old backups could not be deleted; `revoada backup list` shows the reason";
+    let warning = has_warnings.then(|| HealthCheck::warning(NAME, warning));
+    failure(schedule, now_ms).into_iter().chain(warning).collect()
+}
+
+/// Returns a failed check if the last backup has failed, or the next one is overdue.
+fn failure(schedule: &BackupSchedule, now_ms: u64) -> Option<HealthCheck> {
     let every_ms = schedule.policy.every_ms;
     let age = |time_ms: u64| humantime::format_duration(Duration::from_secs(now_ms.saturating_sub(time_ms) / 1_000));
     let newest = match schedule.succeeded_ms {
@@ -24,9 +32,7 @@ pub(crate) fn problem(schedule: &BackupSchedule, now_ms: u64) -> Option<HealthCh
     } else if every_ms > 0 && now_ms.saturating_sub(since_ms) > every_ms.saturating_add(every_ms.max(GRACE_MS_MIN)) {
         "a backup is overdue"
     } else {
-        let has_warnings = !schedule.last.as_ref()?.warnings.is_empty();
-        let warning = "old backups could not be deleted; `revoada backup list` shows the reason";
-        return has_warnings.then(|| HealthCheck::warning(NAME, warning));
+        return None;
     };
     Some(HealthCheck {
         name: NAME.to_owned(),
@@ -41,10 +47,24 @@ mod tests {
     use crate::LastAttempt;
 
     #[test]
+    fn a_failed_backup_does_not_hide_a_failed_deletion() {
+        let mut schedule = BackupSchedule::default();
+        schedule.end(LastAttempt {
+            failures: vec!["no space".to_owned()],
+            warnings: vec!["old backups were not deleted".to_owned()],
+            ..LastAttempt::default()
+        });
+        let checks = problems(&schedule, 0)
+            .into_iter()
+            .map(|check| (check.ok, check.is_warning()));
+        assert_eq!(checks.collect::<Vec<_>>(), [(false, false), (true, true)]);
+    }
+
+    #[test]
     fn the_check_fails_after_a_failure_and_after_two_intervals() {
         let (mut schedule, hour) = (BackupSchedule::default(), 3_600_000);
         let detail = |schedule: &BackupSchedule, hours: u64| {
-            problem(schedule, hours * hour).map(|check| (check.ok, check.detail))
+            failure(schedule, hours * hour).map(|check| (check.ok, check.detail))
         };
         let mut attempt = LastAttempt {
             ended_ms: hour,

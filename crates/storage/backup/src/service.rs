@@ -51,10 +51,10 @@ impl Subsystem for BackupService {
         crate::routes::of_api(self.0.clone())
     }
 
-    fn health(&self, now_ms: u64) -> Option<HealthCheck> {
+    fn health(&self, now_ms: u64) -> Vec<HealthCheck> {
         // A node that no longer replicates has an old schedule.
-        let schedule = BackupSchedule::at_hand(&*self.0.keyspace).filter(|_| self.0.keyspace.is_current())?;
-        crate::health::problem(&schedule, now_ms)
+        let schedule = BackupSchedule::at_hand(&*self.0.keyspace).filter(|_| self.0.keyspace.is_current());
+        schedule.map_or_else(Vec::new, |schedule| crate::health::problems(&schedule, now_ms))
     }
 
     async fn run(&self, _: CancellationToken) {

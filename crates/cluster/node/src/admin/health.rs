@@ -24,7 +24,7 @@ impl<R: Runtime> NodeAdmin<R> {
         let now_ms = (self.driver.clock_ms)();
         let disks = disks(nodes);
         let subsystems = self.subsystems.running().unwrap_or_default();
-        let of_subsystems = subsystems.iter().filter_map(|subsystem| subsystem.health(now_ms));
+        let of_subsystems = subsystems.iter().flat_map(|subsystem| subsystem.health(now_ms));
         let clocks = Some(clocks(nodes)).filter(|clocks| !clocks.ok);
         let room = self.room.as_ref().and_then(|look| {
             let room = self.driver.consensus.read(|state| look(state.keyspace()));

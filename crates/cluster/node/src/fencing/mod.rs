@@ -189,8 +189,10 @@ impl<R: Runtime> Subsystem for FencingSubsystem<R> {
         (kind == SubsystemRequest::Fence).then(|| async move { fencing.answer(request).await.to_bytes() }.boxed())
     }
 
-    fn health(&self, _: u64) -> Option<HealthCheck> {
-        let (_, records) = self.0.records()?;
+    fn health(&self, _: u64) -> Vec<HealthCheck> {
+        let Some((_, records)) = self.0.records() else {
+            return Vec::new();
+        };
         let out = self.0.options.consensus.read(|state| {
             let out = records.nodes.iter().filter_map(|(node, record)| {
                 let name = &state.roles().get(node).filter(|record| record.is_member())?.name;
@@ -201,14 +203,14 @@ impl<R: Runtime> Subsystem for FencingSubsystem<R> {
             });
             out.collect::<Vec<_>>()
         });
-        (!out.is_empty()).then(|| HealthCheck {
+        Vec::from_iter((!out.is_empty()).then(|| HealthCheck {
             name: "fencing".to_owned(),
             ok: false,
             detail: format!(
                 "out of service: {}. Their workloads start on other nodes. They return to service once they are reachable",
                 out.join(", ")
             ),
-        })
+        }))
     }
 
     fn lost(&self) -> Option<&'static str> {
