@@ -42,11 +42,13 @@ const PACE: WriterPace = WriterPace {
 
 /// Does what only an operator can, and succeeds if the cluster and the application are healthy.
 ///
-/// A drain is an operator's order. A quarantine lasts for ten minutes, and a failed backup is repeated after minutes.
+/// A drain is an operator's order. A quarantine lasts for ten minutes, and a failed backup is repeated after minutes. A deploy
+/// that a fault has failed, such as a full disk, stays failed until the next one.
 const TEND: &str = r#"
 if systemctl is-active --quiet 'operation-*'; then echo 'an operation still runs'; exit 1; fi
 for node in $(revoada status | awk '/^\W*node-[0-9] .*(quarantined|drain)/' | grep -o 'node-[0-9]' | sort -u); do revoada restore $node; done
 revoada health >/run/health || { cat /run/health; ! grep -q backup /run/health || revoada backup now; sleep 1; exit 1; }
+! revoada status | grep 'deployment of version .* has failed' || { WEB_EDITION=again-$(date +%s) revoada deploy; exit 1; }
 revoada job status shop | grep '^shop in default: healthy'
 "#;
 
