@@ -6,6 +6,7 @@ use clap::Args;
 use revoada::client::{Client, ClientError, Endpoint};
 use revoada::node::config::NodeConfig;
 use revoada_core::error::ErrorKind;
+use revoada_store::admin::RoleRequest;
 use revoada_store::admin::departure::Departure;
 use serde_json::json;
 use tokio::time::Instant;
@@ -85,8 +86,9 @@ pub async fn run(context: &CommandContext, arguments: &LeaveArguments) -> Comman
     let name = &config.name;
     let asks_cluster = !arguments.force && !folders.was_removed();
     let client = Client::new(Endpoint::socket(folders.control()), node_client::options())?;
-    // Root on an untrusted machine may list nothing.
-    if asks_cluster && !folders.untrusted().exists() {
+    // Root on an untrusted machine may list nothing, and its node answers only the plain request for its own removal.
+    let is_trusted = !folders.untrusted().exists();
+    if asks_cluster && is_trusted {
         left_behind::warn(&client, name).await;
     }
     confirm(
@@ -106,8 +108,15 @@ pub async fn run(context: &CommandContext, arguments: &LeaveArguments) -> Comman
         if arguments.accept_loss {
             mirror::accept_removal(&client, name).await.map_err(explain)?;
         }
-        let attempt = async || client.depart(name, Departure::Remove, false).await.map_err(explain);
-        departure::until_granted(&context.out, name, Departure::Remove, attempt).await?;
+        if is_trusted {
+            let attempt = async || client.depart(name, Departure::Remove, false).await.map_err(explain);
+            departure::until_granted(&context.out, name, Departure::Remove, attempt).await?;
+        } else {
+            client
+                .request_role(name, RoleRequest::Remove, false)
+                .await
+                .map_err(explain)?;
+        }
         wait_until_removed(&folders, name).await?;
     }
     let was_removed = folders.was_removed();
