@@ -9,7 +9,7 @@ use serde_json::json;
 use super::archive::{self, ExpectedCluster, MemberProcess, USER, archives, expected, unpack};
 use super::etcd_client::EtcdClient;
 use super::local_cluster::{LocalCluster, has_declared_voters, names};
-use crate::support::program;
+use crate::support::{PATIENCE, program, until};
 
 /// A node that is a standby in every archive.
 const WORKER: &str = "node-5";
@@ -102,7 +102,12 @@ async fn assert_worker_serves(cluster: &LocalCluster, name: &str) {
         .await;
     let history = cluster.json(&["history", "Note", name]).await;
     assert!(history["items"][0]["author"].is_string(), "{history}");
-    cluster.run(&["--endpoint", &folder, "user", "add", name]).await;
+    // After its start, a worker refuses reads until it has learnt that its old log is no longer extended.
+    until("the worker adds a user", PATIENCE, async || {
+        let added = cluster.output(&["--endpoint", &folder, "user", "add", name], "").await;
+        (added.code == Some(0)).then_some(()).ok_or(added.stderr)
+    })
+    .await;
 }
 
 #[tokio::test]
