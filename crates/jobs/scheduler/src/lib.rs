@@ -33,6 +33,7 @@ mod settle;
 mod spec;
 mod state;
 mod updates;
+mod upgrade;
 mod volumes;
 
 #[cfg(test)]

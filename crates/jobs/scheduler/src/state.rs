@@ -131,6 +131,8 @@ pub struct WorkState {
     counters_changed: bool,
     seed: [u8; 32],
     drawn: u64,
+    /// The cluster may still have nodes of 0.8.0.
+    pub(crate) is_upgrading: bool,
     /// Number of writes since the load, in which a record counts once for each index.
     written: u64,
     ingress: RecordTable<crate::IngressRecord>,

@@ -219,6 +219,7 @@ impl TermLoop {
             changes,
         } = loaded;
         commit_at_start(&storage, changes).await?;
+        working.set_feature_level(settings.consensus.feature_level());
         while let Some(migration) = migration::next_migration(&working, settings.role) {
             execute_at_start(&storage, &mut working, migration, now_ns).await?;
         }
@@ -275,6 +276,7 @@ impl TermLoop {
                 waited_for = self.term.restored;
                 break;
             }
+            self.follow_feature_level();
             let now_ns = self.term.settings.now_ns();
             // First in the batch: they hold for the state as it is now.
             let own = self.upkeep.commands(&self.working, now_ns).into_iter();
@@ -307,6 +309,17 @@ impl TermLoop {
             drop(answer.send(Err(JobsUnavailable.into())));
         }
         waited_for
+    }
+
+    /// Shows a raised level to the scheduler and to readers.
+    fn follow_feature_level(&mut self) {
+        let was_upgrading = self.working.is_upgrading();
+        let level = self.term.settings.consensus.feature_level();
+        self.working.set_feature_level(level);
+        if was_upgrading != self.working.is_upgrading() {
+            self.states
+                .send_modify(|state| Arc::make_mut(state).set_feature_level(level));
+        }
     }
 
     /// Executes and commits a batch, and leaves in it what has no room. Returns false if the term has ended.
