@@ -64,5 +64,6 @@ pub use updates::changes::needs_new_allocations;
 pub use volumes::backup_records::*;
 pub use volumes::bound::*;
 pub use volumes::records::*;
+pub use volumes::system_paths::is_system_path;
 pub use volumes::transfer_records::*;
 pub use volumes::transfers::is_plain_volume_name;

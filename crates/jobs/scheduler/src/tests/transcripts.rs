@@ -570,6 +570,8 @@ fn data_moves_only_between_nodes_that_both_share_it() {
         (by_path("/mnt/nfs/../db:/data"), [true, true], false),
         (by_path("/srv:/data:ro"), [false, false], true),
         (by_path("/var/run/docker.sock:/s"), [false, false], true),
+        (by_path("/etc/localtime:/etc/localtime"), [false, false], true),
+        (by_path("/run/media/ada/disk:/data"), [false, false], false),
         (by_path("local/db:/data"), [false, false], true),
         (
             json!({"group": {"EphemeralDisk": {"Sticky": true}}}),

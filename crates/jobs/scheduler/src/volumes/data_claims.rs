@@ -10,6 +10,7 @@ use std::sync::Arc;
 use serde_json::{Map, Value};
 
 use super::commands::{as_arguments, claim_holds};
+use super::system_paths::may_hold_data;
 use crate::jobs::evaluations::EvaluationCause;
 use crate::mirrors::MirrorPin;
 use crate::{
@@ -22,8 +23,6 @@ use revoada_core::text::shell_word;
 pub(crate) const NAMED_VOLUME: &str = "volume:";
 pub(crate) const ALLOCATION_INDEX: &str = "${NOMAD_ALLOC_INDEX}";
 const EPHEMERAL_DISK: &str = "ephemeral disk";
-/// The folders of a machine that hold no data of a job.
-const SYSTEM_FOLDERS: [&str; 5] = ["/dev", "/proc", "/sys", "/run", "/var/run"];
 
 /// Returns the name of a host volume in a node's configuration.
 pub(crate) fn volume_name(request: &VolumeRequest, index: u32) -> String {
@@ -101,9 +100,7 @@ fn data_of_bind(bind: &str, has_volume_driver: bool) -> Option<String> {
 
 fn data_of_path(path: &str) -> Option<String> {
     let is_of_node = ["/", "${meta.", "${attr."].iter().any(|start| path.starts_with(start));
-    let is_socket = path.ends_with(".sock") || path.ends_with(".socket");
-    let is_system = SYSTEM_FOLDERS.iter().any(|folder| is_below(path, folder));
-    (is_of_node && !is_socket && !is_system).then(|| path.to_owned())
+    (is_of_node && may_hold_data(path)).then(|| path.to_owned())
 }
 
 fn is_below(path: &str, folder: &str) -> bool {

@@ -4,31 +4,15 @@
 //! without a claim of its own goes where a tied one has its claim, or else where one runs: a reader makes no claim.
 
 use std::collections::BTreeSet;
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 
 use revoada_core::text::shell_word;
 use serde_json::Value;
 
+use super::system_paths::{may_hold_data, normalized};
 use crate::{
     DEFAULT_NAMESPACE, DataClaim, DataClaimKey, JobSpec, NamespacedName, TaskGroup, WorkId, WorkNode, WorkState,
 };
-
-/// The paths that every machine has for itself, and that services often mount without `:ro`.
-const SYSTEM_PATHS: [&str; 13] = [
-    "/boot",
-    "/dev",
-    "/etc/localtime",
-    "/etc/machine-id",
-    "/etc/timezone",
-    "/lib",
-    "/proc",
-    "/run",
-    "/sys",
-    "/usr/lib",
-    "/usr/share/zoneinfo",
-    "/var/lib/docker",
-    "/var/run",
-];
 
 struct MountedPath {
     path: PathBuf,
@@ -38,17 +22,8 @@ struct MountedPath {
 impl MountedPath {
     /// Returns none for a path that holds no data of a job.
     fn new(source: &str, is_written: bool) -> Option<Self> {
-        let mut path = PathBuf::new();
-        for part in Path::new(source).components() {
-            if part == Component::ParentDir {
-                path.pop();
-            } else {
-                path.push(part);
-            }
-        }
-        let is_socket = path.extension().is_some_and(|end| end == "sock" || end == "socket");
-        let is_system = path.parent().is_none() || SYSTEM_PATHS.iter().any(|system| path.starts_with(system));
-        (path.is_absolute() && !is_socket && !is_system).then_some(Self { path, is_written })
+        let path = normalized(source);
+        (path.is_absolute() && may_hold_data(source)).then_some(Self { path, is_written })
     }
 
     /// Returns the part that two mounts have in common, if one of them writes it.

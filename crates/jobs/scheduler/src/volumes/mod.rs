@@ -9,5 +9,6 @@ pub(crate) mod host_paths;
 pub(crate) mod placement;
 pub(crate) mod records;
 pub(crate) mod reports;
+pub(crate) mod system_paths;
 pub(crate) mod transfer_records;
 pub(crate) mod transfers;
