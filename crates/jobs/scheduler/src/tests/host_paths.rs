@@ -85,8 +85,10 @@ fn services_with_claims_on_two_nodes_stay_there() {
     bench.send(large_services(&[bind("/srv/a:/d"), bind("/srv/b:/d")]));
     bench.converge();
     let before = nodes(&bench);
-    bench.send(large_services(&[bind("/srv/a:/d"), bind("/srv/a:/d")]));
+    let both = json!({"volumes": ["/srv/a:/d", "/srv/b:/e"]});
+    bench.send(large_services(&[bind("/srv/a:/d"), both]));
     bench.converge();
+    assert!(bench.live().iter().all(|one| one.job_version == 1));
     assert!(before[0] != before[1] && nodes(&bench) == before);
 }
 
@@ -110,4 +112,53 @@ fn a_reader_waits_for_the_node_of_its_writer_until_the_data_is_released() {
         moved.len() == 2 && moved[0] == moved[1] && moved[0] != home,
         "{moved:?}"
     );
+}
+
+/// Returns a cluster whose service has written `/srv/a` on the first node of the result, and writes `/srv/b` on the second.
+fn moved_to_another_path() -> (SchedulerBench, WorkId, WorkId) {
+    let mut bench = SchedulerBench::new(2);
+    bench.send(services(&[bind("/srv/a:/d")], 300));
+    bench.converge();
+    let first = nodes(&bench)[0];
+    bench.send(node_status(first, WorkNodeStatus::Down));
+    bench.send(services(&[bind("/srv/a/part:/d")], 300));
+    assert_eq!(nodes(&bench), []);
+    bench.send(services(&[bind("/srv/b:/d")], 300));
+    bench.converge();
+    let second = nodes(&bench)[0];
+    bench.send(join(first.0, machine(first.0)));
+    (bench, first, second)
+}
+
+#[test]
+fn a_service_leaves_a_path_that_it_no_longer_mounts_and_returns_to_it_in_a_rollback() {
+    let (mut bench, first, second) = moved_to_another_path();
+    bench.change_leader();
+    for (path, node) in [("/srv/a:/d", first), ("/srv/b:/d", second)] {
+        bench.send(services(&[bind(path)], 300));
+        bench.converge();
+        assert_eq!(nodes(&bench), [node], "{path}");
+    }
+}
+
+#[test]
+fn a_version_with_the_paths_of_two_nodes_waits_until_one_is_released() {
+    let (mut bench, first, second) = moved_to_another_path();
+    bench.send(services(&[json!({"volumes": ["/srv/a:/d", "/srv/b:/e"]})], 300));
+    let (old, new) = (first.0, second.0);
+    assert_eq!(
+        waiting(&bench, "s0"),
+        format!(
+            "needs data of several nodes (/srv/b on n{new}; /srv/a on n{old}); copy it to n{new}, and then run: revoada \
+             job release-data shop --group s0 --node n{old}"
+        )
+    );
+    let outcome = bench.send(WorkCommand::ReleaseData {
+        job: key("shop"),
+        group: Some("s0".to_owned()),
+        node: Some(first),
+    });
+    assert_eq!(outcome.released[0].key.group, "s0");
+    bench.converge();
+    assert_eq!((nodes(&bench), bench.live()[0].job_version), (vec![second], 3));
 }

@@ -378,4 +378,7 @@ fn a_volume_does_not_move_away_from_a_host_path_of_its_service() {
     world.bench.converge();
     let refused = world.begin(WorkId(world.record().key.node.0 % 3 + 1)).unwrap_err();
     assert!(refused.to_string().contains("cannot move (/srv/media)"), "{refused}");
+    world.bench.send(run("db", 1, &database()));
+    world.bench.converge();
+    world.begin(WorkId(world.record().key.node.0 % 3 + 1)).unwrap();
 }

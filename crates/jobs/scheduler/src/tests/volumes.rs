@@ -275,17 +275,26 @@ fn of_two_services_on_different_nodes_that_gain_one_new_volume_only_one_creates_
 }
 
 #[test]
-fn a_replica_that_waits_for_its_former_volume_follows_the_creator_of_its_new_one_at_once() {
-    let on_new = |count: u32| merged(service("a", &["new"], ""), &json!({"Count": count}));
-    for creator in [compose(&[on_new(2)]), compose_as("other", "service", &[on_new(1)])] {
-        let mut story = VolumeBench::new(2);
-        story.run(compose(&[service("a", &["former"], "n1")]));
-        story.run(node_status(node(1), WorkNodeStatus::Down));
-        story.run(compose(&[on_new(1)]));
-        assert!(story.places().is_empty());
-        story.bench.send(creator);
-        assert_eq!(story.places(), ["n2", "n2"]);
-    }
+fn a_volume_binds_a_service_only_while_its_version_mounts_it() {
+    let mut story = VolumeBench::new(2);
+    story.run(compose(&[service("a", &["former"], "n1")]));
+    story.run(node_status(node(1), WorkNodeStatus::Down));
+    story.run(compose(&[service("a", &["new"], "")]));
+    assert_eq!(story.places(), ["n2"]);
+    story.run(join_as(1, "n1", true));
+    story.run(compose(&[service("a", &["former"], "")]));
+    assert_eq!(story.places(), ["n1"]);
+}
+
+#[test]
+fn the_volume_of_an_image_binds_no_service_whose_mount_has_taken_its_place() {
+    let mut story = VolumeBench::new(2);
+    story.run(compose(&[service("db", &[], "n1")]));
+    story.run(node_status(node(1), WorkNodeStatus::Down));
+    let mut covered = service("db", &["rows"], "");
+    covered["Tasks"][0]["Config"]["mount"][0]["target"] = "/state/".into();
+    story.bench.send(compose(&[covered]));
+    assert_eq!(story.places(), ["n2"]);
 }
 
 #[test]

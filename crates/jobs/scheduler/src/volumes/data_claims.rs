@@ -15,14 +15,14 @@ use crate::jobs::evaluations::EvaluationCause;
 use crate::mirrors::MirrorPin;
 use crate::{
     Allocation, ClientStatus, DataClaim, DataClaimKey, JobSpec, NamespacedName, TaskGroup, TaskPhase, VolumeRecord,
-    VolumeRequest, VolumeStatus, WorkId, WorkNode, WorkNodeStatus, WorkOutcome, WorkState, is_volume_name, limits,
+    VolumeRequest, VolumeStatus, WorkId, WorkNode, WorkNodeStatus, WorkOutcome, WorkState, is_volume_name,
 };
 use revoada_core::planted::{Bug, is_planted};
 use revoada_core::text::shell_word;
 
 pub(crate) const NAMED_VOLUME: &str = "volume:";
 pub(crate) const ALLOCATION_INDEX: &str = "${NOMAD_ALLOC_INDEX}";
-const EPHEMERAL_DISK: &str = "ephemeral disk";
+pub(crate) const EPHEMERAL_DISK: &str = "ephemeral disk";
 
 /// Returns the name of a host volume in a node's configuration.
 pub(crate) fn volume_name(request: &VolumeRequest, index: u32) -> String {
@@ -231,7 +231,7 @@ impl DataPin {
         let job = as_arguments(&key.job.namespace, &key.job.name);
         format!(
             "revoada job release-data {job} --group {} --node {node}",
-            shell_word(&key.group)
+            shell_word(self.claim.group_name())
         )
     }
 }
@@ -299,7 +299,8 @@ impl GroupData {
         names.any(|name| state.volumes_named(&self.owner.namespace, name).next().is_none())
     }
 
-    /// Returns the claim that an instance has to follow: its own, or else that of a group with the same named volume.
+    /// Returns the claim that an instance has to follow: its own on data that `group` mounts, or else that of a group with
+    /// the same named volume.
     pub fn pin(&mut self, state: &WorkState, group: &TaskGroup, index: u32) -> Option<DataPin> {
         if !self.has_data {
             return None;
@@ -309,9 +310,11 @@ impl GroupData {
             group: group.name.clone(),
             index,
         };
-        let own = state.get::<DataClaim>(&key).filter(|claim| !claim.provisional).cloned();
-        let claim = own
-            .or_else(|| self.predecessor(state, group, index))
+        if let Some(own) = state.own_pin(&key, &volumes_of(group, index)) {
+            return Some(own);
+        }
+        let claim = self
+            .predecessor(state, group, index)
             .or_else(|| self.anchor(state, group).filter(|claim| claim.key != key))?;
         Some(DataPin::new(state, claim))
     }
@@ -353,7 +356,7 @@ impl GroupData {
     }
 }
 
-fn are_shared(node: &WorkNode, volumes: &[String]) -> bool {
+pub(crate) fn are_shared(node: &WorkNode, volumes: &[String]) -> bool {
     volumes.iter().all(|volume| shared_volume(node, volume).is_some())
 }
 
@@ -421,33 +424,14 @@ impl WorkState {
             .map(|group| volumes_of(group, allocation.index))
             .unwrap_or_default();
         volumes.retain(|entry| !self.is_mirrored_entry(&allocation.job.namespace, entry));
-        let Some(node) = self.get::<WorkNode>(&allocation.node) else {
+        let Some(node) = self.get::<WorkNode>(&allocation.node).cloned() else {
             return;
         };
         // Data stays where it was written: an instance that moves takes its claim along when it starts.
-        let is_settled = present.as_ref().is_some_and(|claim| !claim.provisional);
-        if (volumes.is_empty() && !is_here) || (is_settled && !has_started) {
-            return;
+        let is_new = !volumes.is_empty() && (has_started || self.own_pin(&key, &volumes).is_none());
+        if is_new || (is_here && has_started) {
+            self.put_claim(key, &node, &volumes, !has_started);
         }
-        volumes.extend(
-            present
-                .iter()
-                .filter(|_| is_here)
-                .flat_map(|claim| claim.volumes.iter().cloned()),
-        );
-        let mut volumes: Vec<String> = volumes.into_iter().collect();
-        let shared = are_shared(node, &volumes);
-        volumes.sort_by_key(|volume| shared_volume(node, volume).is_some());
-        volumes.truncate(limits::CLAIM_VOLUMES_MAX);
-        self.put(DataClaim {
-            key,
-            node: node.id,
-            node_name: node.name.clone(),
-            volumes,
-            shared,
-            provisional: !has_started,
-            ..DataClaim::default()
-        });
     }
 
     /// Drops the claim of an allocation that has ended without a start. A claim that a user gave up does not come back.
@@ -467,15 +451,16 @@ impl WorkState {
         node: Option<WorkId>,
     ) -> Vec<DataClaim> {
         let is_meant = |claim: &&Arc<DataClaim>| {
-            group.is_none_or(|group| claim.key.group == group) && node.is_none_or(|node| claim.node == node)
+            group.is_none_or(|group| claim.group_name() == group) && node.is_none_or(|node| claim.node == node)
         };
-        let claims: Vec<DataClaim> = self
+        let mut claims: Vec<DataClaim> = self
             .claims_of(job)
             .filter(is_meant)
             .map(|claim| (**claim).clone())
             .collect();
-        for claim in &claims {
+        for claim in &mut claims {
             self.remove::<DataClaim>(&claim.key);
+            claim.key.group = claim.group_name().into();
         }
         claims
     }
@@ -494,7 +479,7 @@ impl WorkState {
             let has_named = given_up.volumes.iter().any(is_same);
             let claims = self.claims_of(job).take_while(|_| has_named);
             let tied = claims.filter(|claim| claim.node == given_up.node && claim.volumes.iter().any(is_same));
-            for group in tied.map(|claim| claim.key.group.clone()).collect::<BTreeSet<_>>() {
+            for group in tied.map(|claim| claim.group_name().to_owned()).collect::<BTreeSet<_>>() {
                 released.extend(self.remove_claims(job, Some(&group), Some(given_up.node)));
             }
             at += 1;

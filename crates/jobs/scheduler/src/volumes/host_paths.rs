@@ -10,9 +10,7 @@ use revoada_core::text::shell_word;
 use serde_json::Value;
 
 use super::system_paths::{may_hold_data, normalized};
-use crate::{
-    DEFAULT_NAMESPACE, DataClaim, DataClaimKey, JobSpec, NamespacedName, TaskGroup, WorkId, WorkNode, WorkState,
-};
+use crate::{DEFAULT_NAMESPACE, DataClaim, JobSpec, NamespacedName, TaskGroup, WorkId, WorkNode, WorkState};
 
 struct MountedPath {
     path: PathBuf,
@@ -140,14 +138,10 @@ impl HostPathTies {
     pub fn companion(&self, state: &WorkState, index: u32) -> Option<CompanionNode> {
         let (own, anywhere) = (&self.services.first()?.group, self.tied(None)?);
         let is_other = |group: &str, at: u32| anywhere.groups.contains(group) && (group != own || at != index);
-        let first = DataClaimKey {
-            job: self.job.clone(),
-            ..DataClaimKey::default()
-        };
-        let claims = state.range::<DataClaim>(first..);
-        let claims = claims.take_while(|claim| claim.key.job == self.job);
-        let mut claims: Vec<_> = claims
-            .filter(|claim| is_other(&claim.key.group, claim.key.index))
+        let claims = state.claims_of(&self.job);
+        let mut claims: Vec<DataClaim> = claims
+            .filter(|claim| is_other(claim.group_name(), claim.key.index))
+            .filter_map(|claim| state.mounted_part(claim))
             .collect();
         let has_path = |claim: &DataClaim| claim.volumes.iter().any(|volume| anywhere.path.starts_with(volume));
         claims.sort_by_key(|claim| (claim.provisional, !has_path(claim)));

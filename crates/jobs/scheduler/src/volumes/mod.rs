@@ -5,6 +5,7 @@ pub(crate) mod backups;
 pub(crate) mod bound;
 pub(crate) mod commands;
 pub(crate) mod data_claims;
+pub(crate) mod former_claims;
 pub(crate) mod host_paths;
 pub(crate) mod placement;
 pub(crate) mod records;

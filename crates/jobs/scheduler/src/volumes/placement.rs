@@ -4,12 +4,13 @@
 //! records say where each volume is. Where they disagree, the records win.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::sync::Arc;
 
 use revoada_core::text::{enumerated, shell_word};
 
 use super::commands::{GroupMounts, as_arguments, claim_of_volumes};
-use super::data_claims::{DataPin, GroupData, NAMED_VOLUME, has_started, volumes_of};
+use super::data_claims::{DataPin, GroupData, NAMED_VOLUME, has_started, items, volumes_of};
 use crate::{
     DataClaim, DataClaimKey, JobRecord, JobSpec, JobType, NamespacedName, TaskGroup, VolumeKey, VolumeRecord,
     VolumeStatus, WorkId, WorkNode, WorkNodeStatus, WorkState,
@@ -53,6 +54,15 @@ fn is_on(copies: &VolumeCopies, node: WorkId) -> bool {
     copies.iter().any(|copy| copy.key.node == node)
 }
 
+/// Returns true if a group has a mount at this folder, which takes the place of the volume of its image.
+fn covers(group: &TaskGroup, folder: &str) -> bool {
+    group.tasks.iter().any(|task| {
+        let mounts = items(&task.config, "mount").filter_map(|mount| mount["target"].as_str());
+        let binds = items(&task.config, "volumes").filter_map(|bind| bind.as_str()?.split(':').nth(1));
+        mounts.chain(binds).any(|target| Path::new(target) == Path::new(folder))
+    })
+}
+
 impl WorkState {
     /// Returns the volumes of its image that keep the instances of a group on their nodes.
     pub(crate) fn image_volumes_of(&self, job: &JobSpec, group: &TaskGroup) -> Vec<Arc<VolumeRecord>> {
@@ -86,10 +96,9 @@ impl GroupVolumes {
             let own = volumes.filter(|volume| volume.key.namespace == job.namespace && mounts.uses(volume));
             stranded.extend(own.filter(is_active).cloned());
         }
-        Self {
-            of_image: state.image_volumes_of(job, group),
-            stranded,
-        }
+        let mut of_image = state.image_volumes_of(job, group);
+        of_image.retain(|volume| !volume.image.as_ref().is_some_and(|owner| covers(group, &owner.folder)));
+        Self { of_image, stranded }
     }
 
     /// Returns a pin that holds a global service back on a node whose engine may have its data under a former identity.
@@ -136,7 +145,8 @@ impl GroupVolumes {
         index: u32,
         claimed: Option<DataPin>,
     ) -> Option<DataPin> {
-        if !data.has_data && self.of_image.is_empty() {
+        let is_blocked = claimed.as_ref().is_some_and(|pin| pin.obstacle.is_some());
+        if is_blocked || (!data.has_data && self.of_image.is_empty()) {
             return claimed;
         }
         let key = DataClaimKey {

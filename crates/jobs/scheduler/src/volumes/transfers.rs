@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use super::commands::as_arguments;
+use super::commands::{as_arguments, claim_holds};
 use super::data_claims::{NAMED_VOLUME, shared_volume};
 use crate::jobs::evaluations::EvaluationCause;
 use crate::jobs::instances::MIGRATED;
@@ -345,6 +345,7 @@ impl WorkState {
     /// Returns a claim on a volume, with other data of it that would keep its instance away from the node `to`.
     fn data_beside(&self, volume: &VolumeRecord, to: &WorkNode) -> Option<(Arc<DataClaim>, String)> {
         self.claims_on(volume).into_iter().find_map(|claim| {
+            let claim = Arc::new(self.mounted_part(&claim).filter(|part| claim_holds(part, volume))?);
             let stays = |entry: &&String| !entry.starts_with(NAMED_VOLUME) && shared_volume(to, entry).is_none();
             let entry = claim.volumes.iter().find(stays)?.clone();
             Some((claim, entry))

@@ -224,3 +224,16 @@ fn a_port_is_blamed_only_when_its_engine_has_listened_for_a_while() {
     assert!(!blames_port_after(&mut cluster, 5));
     assert!(blames_port_after(&mut cluster, 15));
 }
+
+#[test]
+fn a_volume_that_a_service_no_longer_mounts_does_not_keep_it_from_failing_over() {
+    let mut cluster = MirrorBench::new(2);
+    cluster.bench.send(compose(&[service("db", &["former"], "")]));
+    let (node, users) = (cluster.hosts()[0], cluster.bench.live());
+    cluster.report_ordinary(node, "former", &users);
+    cluster.converge();
+    cluster.run(compose(&[database()]));
+    let other = cluster.in_sync().into_iter().find(|copy| *copy != node).unwrap();
+    cluster.power_off(node);
+    assert_eq!(cluster.hosts(), [other]);
+}
