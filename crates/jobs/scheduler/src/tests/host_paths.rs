@@ -162,3 +162,14 @@ fn a_version_with_the_paths_of_two_nodes_waits_until_one_is_released() {
     bench.converge();
     assert_eq!((nodes(&bench), bench.live()[0].job_version), (vec![second], 3));
 }
+
+#[test]
+fn a_service_waits_for_a_node_that_may_have_started_it_without_a_report() {
+    let mut bench = SchedulerBench::new(2);
+    bench.send(services(&[bind("/srv/a:/d")], 300));
+    let home = nodes(&bench)[0];
+    bench.send(node_status(home, WorkNodeStatus::Down));
+    assert!(waiting(&bench, "s0").contains("has its data (/srv/a) and is down"));
+    bench.send(join(home.0, machine(home.0)));
+    assert_eq!(nodes(&bench), [home]);
+}

@@ -408,7 +408,11 @@ impl WorkState {
                     && volume.key.namespace == key.job.namespace
                     && claim_holds(&claim, volume)
             };
-            if allocation.state.status == ClientStatus::Lost && self.volumes_on_node(claim.node).any(is_created) {
+            // Nothing tells whether it has written to a path of that node.
+            let has_path = !claim.shared && claim.volumes.iter().any(|entry| entry.starts_with('/'));
+            if allocation.state.status == ClientStatus::Lost
+                && (has_path || self.volumes_on_node(claim.node).any(is_created))
+            {
                 self.put(DataClaim {
                     provisional: false,
                     ..(*claim).clone()
