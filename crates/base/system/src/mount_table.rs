@@ -13,6 +13,8 @@ use std::{fs, io};
 pub struct MountTableEntry {
     /// The mount point.
     pub point: PathBuf,
+    /// The type of the file system, such as `ext4` or `fuse.sshfs`.
+    pub kind: OsString,
     /// The device, or the name of a file system without one.
     pub source: OsString,
 }
@@ -48,8 +50,9 @@ fn entry(line: &[u8]) -> Option<MountTableEntry> {
     let mut fields = line.split(|byte| *byte == b' ');
     let point = unescape(fields.nth(4)?)?.into();
     // A hyphen ends the optional fields; the type of the file system follows it.
-    let source = unescape(fields.skip_while(|field| *field != b"-").nth(2)?)?;
-    Some(MountTableEntry { point, source })
+    let mut rest = fields.skip_while(|field| *field != b"-").skip(1);
+    let (kind, source) = (unescape(rest.next()?)?, unescape(rest.next()?)?);
+    Some(MountTableEntry { point, kind, source })
 }
 
 fn unescape(field: &[u8]) -> Option<OsString> {

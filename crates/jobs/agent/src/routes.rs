@@ -5,6 +5,7 @@
 
 mod exec;
 mod files;
+mod host_paths;
 mod limits;
 mod port_forward;
 mod request;
@@ -112,6 +113,10 @@ impl NodeAgent {
             }
             let checks = machine_checks::report(self.shared(), query.text("await").unwrap_or_default());
             return json_answer(&json!(checks.await));
+        }
+        if request.uri().path() == "/v1/client/host-paths" {
+            let answer = host_paths::answer(request.into_body()).await;
+            return answer.unwrap_or_else(ClientRefusal::into_answer);
         }
         if request.uri().path() == "/v1/client/image-volumes" {
             let answer = volume_data::of_images(self.clone(), request.into_body()).await;

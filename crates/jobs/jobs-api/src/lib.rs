@@ -13,6 +13,7 @@ mod call;
 mod cluster;
 mod events;
 mod host_access;
+mod host_paths;
 mod limits;
 mod machine_checks;
 mod network;
@@ -30,5 +31,6 @@ mod transfer_runner;
 mod volumes;
 
 pub use cluster::{JobsCluster, JobsMember, JobsUnavailable, WorkFailure};
+pub use host_paths::survey_host_paths;
 pub use nomad::variables::{PrivilegedReader, reader_with_host_options};
 pub use routes::NomadApi;

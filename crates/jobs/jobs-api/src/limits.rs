@@ -73,6 +73,10 @@ pub(crate) const JOB_EVENTS_MAX: usize = 500;
 pub(crate) const GROUP_ADDRESSES_MAX: usize = 16;
 /// The longest wait of a submission for a node to pull the image of a service with a mirrored volume.
 pub(crate) const IMAGE_VOLUMES_WAIT_MAX: Duration = Duration::from_secs(15);
+/// The longest wait of a submission for the nodes' answers about its host paths. A client gives up after 30 s.
+pub(crate) const HOST_PATHS_WAIT_MAX: Duration = Duration::from_secs(10);
+/// The most nodes that are asked for those at a time.
+pub(crate) const HOST_PATHS_NODES_MAX: usize = 64;
 /// The longest wait for a node to ask its container engine. The node gives up after 15 s, and a client after 30 s.
 pub(crate) const ENGINE_CHECK_WAIT_MAX: Duration = Duration::from_secs(22);
 /// The longest wait for the heartbeat with the result of that.

@@ -12,6 +12,7 @@ use revoada_attest::NodeId;
 use revoada_core::error::ErrorKind;
 use revoada_net::http_body::{BodyError, read_within};
 use revoada_scheduler::{JobResource, StringMap};
+use revoada_store::StoreError;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -27,6 +28,8 @@ pub mod path {
     pub const LEADER: &str = "/leader";
     /// A [`ResourceJob`](super::ResourceJob), to the leader.
     pub const RESOURCE: &str = "/resource";
+    /// The job of a resource that is not stored yet, whose host paths the leader only checks.
+    pub const HOST_PATHS: &str = "/host-paths";
     /// A [`ServicesRequest`](super::ServicesRequest), to the leader.
     pub const SERVICES: &str = "/services";
     /// A Kubernetes Ingress, to the leader.
@@ -78,6 +81,17 @@ pub fn nomad_refusal(kind: ErrorKind, message: &str) -> Response {
         _ => (StatusCode::INTERNAL_SERVER_ERROR, message),
     };
     (status, [("x-revoada-error", kind.name())], message.to_owned()).into_response()
+}
+
+/// Reads the leader's refusal of a part of the resources that a user applies.
+pub async fn read_refusal(answer: Response) -> StoreError {
+    let status = answer.status();
+    let why = read_body(answer.into_body()).await.unwrap_or_default();
+    let why = String::from_utf8_lossy(&why).into_owned();
+    match status {
+        StatusCode::BAD_REQUEST => StoreError::invalid(why),
+        _ => StoreError::unavailable(why),
+    }
 }
 
 pub fn encode(message: &impl Serialize) -> Bytes {

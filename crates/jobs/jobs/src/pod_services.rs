@@ -8,7 +8,7 @@ use revoada_jobspec::{host_options_of_service, service_of_resource};
 use revoada_scheduler::PodService;
 use revoada_store::{ApplyAction, ApplyResult, StoreError};
 
-use crate::message::{ServicesRequest, encode, path, post, read_body, read_json};
+use crate::message::{ServicesRequest, encode, path, post, read_json, read_refusal};
 use crate::service::JobsService;
 
 /// The Services of one request to apply resources.
@@ -68,17 +68,11 @@ impl AppliedServices {
         let services = self.services.clone();
         let body = encode(&ServicesRequest { services, is_trial });
         let answer = jobs.ask_leader(&mut || post(path::SERVICES, body.clone()), true).await;
-        let status = answer.status();
-        if status.is_success() {
+        if answer.status().is_success() {
             let changes = read_json(answer.into_body()).await;
             return changes
                 .map_err(|error| StoreError::unavailable_because("the leader's answer is not complete", error));
         }
-        let why = read_body(answer.into_body()).await.unwrap_or_default();
-        let why = String::from_utf8_lossy(&why).into_owned();
-        Err(match status {
-            axum::http::StatusCode::BAD_REQUEST => StoreError::invalid(why),
-            _ => StoreError::unavailable(why),
-        })
+        Err(read_refusal(answer).await)
     }
 }

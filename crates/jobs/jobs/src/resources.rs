@@ -9,11 +9,12 @@ use std::io;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use revoada_core::FeatureLevel;
 use revoada_core::access::{AccessRequest, AccessSubject, AccessVerb, GROUP, HOST_ACCESS};
 use revoada_core::resource::{KindSelector, Resource, ResourceRef};
 use revoada_core::versions::{Authorship, RecordedVersion};
 use revoada_jobspec::{JobTarget, PodJob, ReferencedDocuments, admit_job, host_options, job_of_resource, runs_as_job};
-use revoada_scheduler::JobResource;
+use revoada_scheduler::{JobDocument, JobResource};
 use revoada_store::access::AccessControl;
 use revoada_store::versions::ResourceVersions;
 use revoada_store::{
@@ -25,7 +26,7 @@ use revoada_system::task;
 
 use crate::ingress_submission::IngressSubmission;
 use crate::leader::LeaderSettings;
-use crate::message::{ResourceJob, encode, path, post, read_body, read_json};
+use crate::message::{ResourceJob, encode, path, post, read_body, read_json, read_refusal};
 use crate::pod_services::AppliedServices;
 use crate::service::JobsService;
 
@@ -144,6 +145,9 @@ impl RunningBackend {
         {
             jobs.push((position, self.job_of(resource, &request.resources).await?));
         }
+        for (_, job) in &jobs {
+            self.check_host_paths(&job.job).await?;
+        }
         let services = self.services_of(&request.resources).await?;
         let dry_run = request.dry_run;
         let mut results = self.inner.apply(request).await?;
@@ -173,6 +177,20 @@ impl RunningBackend {
             }
         }
         Ok(results)
+    }
+
+    /// Returns an error if the leader would refuse a job for its host paths. A leader of 0.8.0 cannot be asked.
+    async fn check_host_paths(&self, job: &JobDocument) -> Result<(), StoreError> {
+        if !job.writes_host_paths() || self.settings.consensus.feature_level() < FeatureLevel::NEWEST {
+            return Ok(());
+        }
+        let body = encode(job);
+        let mut request = || post(path::HOST_PATHS, body.clone());
+        let answer = self.service.ask_leader(&mut request, true).await;
+        if answer.status().is_success() {
+            return Ok(());
+        }
+        Err(read_refusal(answer).await)
     }
 
     /// Translates and checks the Services among resources.

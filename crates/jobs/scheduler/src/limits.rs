@@ -64,6 +64,10 @@ pub const LISTENING_PORTS_MAX: usize = 1_024;
 pub const FINGERPRINT_ENTRIES_MAX: usize = 256;
 /// The most volumes that a claim of data names.
 pub const CLAIM_VOLUMES_MAX: usize = 256;
+/// The most host paths of one submission for which the nodes are asked.
+pub const HOST_PATHS_MAX: usize = 1_024;
+/// The longest question to a node about those, and its longest answer.
+pub const HOST_PATHS_BYTES_MAX: usize = 2 << 20;
 /// The most volumes of a node that are recorded, and the most that it reports.
 pub const VOLUMES_PER_NODE_MAX: usize = 4_096;
 /// The most volumes of an untrusted node that are recorded.

@@ -17,6 +17,7 @@ use serde_json::Value::Null;
 use super::job_changes::registration_fields;
 use super::{nodes, render};
 use crate::call::{AuditedChange, NomadAnswer, NomadCall, read_body, with_index};
+use crate::host_paths::survey_for;
 use crate::json::{RequestFields, map_of, merged, null_if_empty, time_of};
 use crate::limits::JOB_BODY_BYTES_MAX;
 use crate::permission::{JOBS, NomadPermission};
@@ -176,8 +177,10 @@ pub(crate) async fn register(call: &mut NomadCall, body: Body, path_id: Option<&
     };
     let job = call.cluster().with_image_digests(job).await?;
     warnings.extend(mirrors::check_job(call, &call.committed(), &job).await?);
+    let host_paths = survey_for(call, &standing, &job).await;
     let registration = JobRegistration {
         job,
+        host_paths,
         source: source_of(&mut fields, &mut warnings)?,
         enforce_index,
         preserve_counts: fields.flag("PreserveCounts")?,
@@ -205,14 +208,18 @@ pub(crate) async fn plan(call: &mut NomadCall, body: Body, path_id: &str) -> Nom
     let state = call.newest().await?;
     let verbs = [verb_of(&state, &submitted.key), AccessVerb::Get];
     let needed = verbs.map(|verb| NomadPermission::on_job(verb, JOBS, &submitted.key));
-    call.require_all(&needed).await?;
+    let standing = call.require_all(&needed).await?;
     let AdmittedJob { job, mut warnings } = submitted.admitted?;
     require_pool(&state, &job)?;
     warnings.extend(route_warnings(call, &state, &job).await?);
     let job = call.cluster().with_image_digests(job).await?;
     warnings.extend(mirrors::check_job(call, &state, &job).await?);
     let (with_diff, now_ns, index) = (submitted.fields.flag("Diff")?, call.cluster().now_ns(), state.index());
-    let plan = move || plan_of(&state, job, with_diff, now_ns);
+    let host_paths = survey_for(call, &standing, &job).await;
+    let plan = move || -> Result<Value, NomadRefusal> {
+        let state = state.with_host_paths(&job, host_paths.as_ref())?;
+        plan_of(&state, job, with_diff, now_ns)
+    };
     let plan = call.server.offload(Box::new(plan)).await?;
     let more = object! { Warnings: warnings_text(&warnings), Index: index };
     Ok(with_index(call.json(&merged(plan, more)), index))

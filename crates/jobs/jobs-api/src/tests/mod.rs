@@ -1,6 +1,7 @@
 //! Tests of the API over the real scheduler, in memory.
 
 mod cluster;
+mod host_paths;
 mod permissions;
 mod reports;
 mod volumes;

@@ -11,7 +11,7 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use revoada_attest::NodeId;
 use revoada_core::error::ErrorKind;
-use revoada_jobs_api::{JobsCluster as _, WorkFailure, reader_with_host_options};
+use revoada_jobs_api::{JobsCluster as _, WorkFailure, reader_with_host_options, survey_host_paths};
 use revoada_liveness::{Heartbeat, HeartbeatLeader, HeartbeatSender, LeaseOffer, answer_heartbeat};
 use revoada_net::http_body::read_within;
 use revoada_rpc::{NodeStanding, RequestSource};
@@ -97,6 +97,7 @@ impl LeadingTerm {
             path::LOCATE => term.locate(node, &standing, request.into_body()).await,
             path::IMAGES => term.images(request.into_body()).await,
             path::RESOURCE => term.run_resource(request.into_body()).await,
+            path::HOST_PATHS => term.try_host_paths(request.into_body()).await,
             path::SERVICES => term.put_services(request.into_body()).await,
             path::INGRESS => crate::ingress_submission::IngressSubmission::answer(&**term, request.into_body()).await,
             other if other.starts_with(path::RELAY) => term.relay(node, request).await,
@@ -326,8 +327,10 @@ impl TermState {
             })
             .await?;
         }
+        let host_paths = Some(survey_host_paths(self, &job).await);
         let registration = JobRegistration {
             job,
+            host_paths,
             resource: Some(resource),
             author,
             create_namespace: true,

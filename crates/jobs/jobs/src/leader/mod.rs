@@ -9,6 +9,7 @@ mod batch;
 mod fenced_nodes;
 #[cfg(test)]
 mod fixtures;
+mod host_paths;
 mod images;
 mod launches;
 mod long_batch;

@@ -213,6 +213,7 @@ impl WorkState {
         }
         check_size(&job)?;
         self.admit_mirrors(&job)?;
+        self.admit_host_paths(&job, registration.host_paths.as_ref())?;
         let binds_image_volumes =
             job.kind == JobType::Service && job.task_groups.iter().any(|group| keeps_image_volumes(&job, group));
         let is_changed = self.submit_if_changed(JobVersion {

@@ -282,6 +282,25 @@ impl NodeRanking {
         positions.filter_map(feasible).collect()
     }
 
+    /// Returns the nodes that may run the group once they are up and eligible, and have its drivers.
+    pub fn possible_nodes(&mut self) -> Vec<Arc<WorkNode>> {
+        let mut possible = Vec::new();
+        for at in 0..self.nodes.len() {
+            let node = Arc::clone(&self.nodes[at].node);
+            if !node.purged && !node.witness && matches!(self.filter(at), Ok(_) | Err(NodeRejection::Drivers)) {
+                possible.push(node);
+            }
+        }
+        possible
+    }
+
+    /// Returns true if the constraints do not allow all replicas of the group on one node.
+    pub fn separates_replicas(&self) -> bool {
+        let count = self.group().count;
+        ((self.distinct_in_group || self.distinct_in_job) && count > 1)
+            || self.distinct_properties.iter().any(|(_, most)| *most < count)
+    }
+
     fn filter(&mut self, at: usize) -> Result<i64, NodeRejection> {
         if let Some(known) = self.nodes[at].filtered {
             return known;

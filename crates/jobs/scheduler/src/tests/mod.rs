@@ -13,6 +13,7 @@ mod network;
 mod network_properties;
 mod node_changes;
 mod operators;
+mod path_survey;
 mod pinned;
 mod pods;
 mod properties;

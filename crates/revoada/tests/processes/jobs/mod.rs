@@ -7,6 +7,7 @@ mod doctor;
 mod drains;
 mod exclusive;
 mod files;
+mod host_paths;
 mod ingress;
 mod mirrors;
 mod mistakes;
