@@ -48,8 +48,14 @@ fn check_size(job: &JobSpec) -> Result<(), WorkRefused> {
     Ok(())
 }
 
-/// Refuses the changes of a job's nature that Nomad refuses.
+/// Refuses the changes of a job's nature that Nomad refuses, and a Compose project in the place of another kind of job.
 fn check_update(old: &JobSpec, new: &JobSpec) -> Result<(), WorkRefused> {
+    if new.is_from_compose() && !old.is_from_compose() {
+        return Err(WorkRefused::Invalid(format!(
+            "the job {:?} was not created from a Compose file; give the project another name, or purge the job first",
+            old.id
+        )));
+    }
     let change = |word: &str, was: bool| {
         let (from, to) = if was { ("", "non-") } else { ("non-", "") };
         format!("cannot update {from}{word} job to being {to}{word}")

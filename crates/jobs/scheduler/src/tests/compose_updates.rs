@@ -203,3 +203,16 @@ fn a_global_service_tries_a_new_version_on_one_node() {
     bench.converge();
     assert_eq!(bench.live_images(), ["new"; 3]);
 }
+
+#[test]
+fn a_project_replaces_no_other_kind_of_job_until_that_is_purged() {
+    let mut bench = SchedulerBench::new(1);
+    let project = || run("api", 1, &json!({"Meta": {META_GROUP_NAMES: "true"}}));
+    for command in [run("api", 1, &json!({})), stop("api", false)] {
+        bench.send(command);
+        let refusal = bench.try_send(project()).unwrap_err().to_string();
+        assert!(refusal.contains("was not created from a Compose file"), "{refusal}");
+    }
+    bench.send(stop("api", true));
+    bench.send(project());
+}

@@ -7,7 +7,7 @@ use super::{JobsRig, raw_job};
 use crate::support::{PATIENCE, until};
 
 #[tokio::test]
-async fn a_compose_file_deletes_no_unrelated_job_of_its_name_and_warns_when_it_replaces_one() {
+async fn a_compose_file_neither_deletes_nor_replaces_an_unrelated_job_of_its_name() {
     let mut rig = JobsRig::prepare("solo", 1);
     rig.start().await;
     let mut job = raw_job("db", "true");
@@ -26,8 +26,15 @@ async fn a_compose_file_deletes_no_unrelated_job_of_its_name_and_warns_when_it_r
     let (apply, delete) = (["apply", "-f", "compose.yaml"], ["delete", "-f", "compose.yaml"]);
     let other = "not created from a Compose file";
     assert!(stderr(&delete, 6).contains(other) && exists());
-    assert!(stderr(&apply, 0).contains(other));
-    assert!(!stderr(&apply, 0).contains(other));
+    for replacing in [&apply[..], &["deploy", "--yes"][..]] {
+        let refusal = stderr(replacing, 2);
+        assert!(
+            refusal.contains(other) && refusal.contains("--project-name"),
+            "{refusal}"
+        );
+    }
+    stderr(&["job", "stop", "--purge", "db"], 0);
+    stderr(&apply, 0);
     stderr(&delete, 0);
     assert!(!exists());
 }

@@ -16,6 +16,7 @@ pub async fn ask(context: &CommandContext, named: &NamedJob) -> Result<ComposeCl
         ..ComposeCluster::default()
     };
     if let Some(job) = named.find(context).await? {
+        super::submit::require_compose(named, &job)?;
         let tasks = job.task_groups.iter().flat_map(|group| &group.tasks);
         cluster
             .volumes

@@ -50,7 +50,6 @@ pub async fn submit(
         true => named.find(context).await?,
         false => None,
     };
-    let replaces_other = former.as_ref().is_some_and(|job| !is_compose(job));
     let scaled_down = former.map(|former| scaled_down(&former, prepared)).unwrap_or_default();
     let mut groups = prepared.job["TaskGroups"].as_array().into_iter().flatten();
     if groups.any(|group| GroupFields::of_json(group).mirrors.is_some()) {
@@ -74,7 +73,7 @@ pub async fn submit(
         &prepared.job,
     ))
     .await;
-    let mut warnings: Vec<&str> = prepared
+    let warnings: Vec<&str> = prepared
         .warnings
         .iter()
         .chain(&scaled_down)
@@ -82,12 +81,6 @@ pub async fn submit(
         .map(String::as_str)
         .chain(answer.warnings())
         .collect();
-    if replaces_other {
-        warnings.push(
-            "this replaces a job that was not created from a Compose file; to keep both, apply that job again, and \
-             pass --project-name NAME here",
-        );
-    }
     for warning in &warnings {
         note(printable(&format!("warning: {}: {warning}", named.name)));
     }
@@ -289,6 +282,21 @@ async fn start_failed_services(context: &CommandContext, named: &NamedJob) -> Re
 /// which an unrelated job may have too.
 pub async fn is_not_from_compose(context: &CommandContext, named: &NamedJob) -> Result<bool, CliError> {
     Ok(named.find(context).await?.is_some_and(|job| !is_compose(&job)))
+}
+
+/// Refuses to put a Compose project in the place of another kind of job. The leader would too, but only after the builds.
+pub fn require_compose(named: &NamedJob, stored: &Job) -> Result<(), CliError> {
+    if is_compose(stored) {
+        return Ok(());
+    }
+    let message = format!(
+        "the job {:?} was not created from a Compose file, and this project has the same name",
+        named.name
+    );
+    Err(CliError::invalid(message).hint(format!(
+        "pass --project-name NAME, or delete that job with `revoada job stop --purge {}`",
+        named.as_arguments()
+    )))
 }
 
 fn is_compose(job: &Job) -> bool {
