@@ -40,7 +40,7 @@ pub fn uncovered_image_volumes(group: &str, folders: &[String]) -> String {
 }
 
 /// Returns true if a task of a group writes to the named volume with this name.
-fn writes_to(group: &TaskGroup, pattern: &str) -> bool {
+pub(crate) fn writes_to(group: &TaskGroup, pattern: &str) -> bool {
     group.tasks.iter().map(|task| &task.config).any(|config| {
         let mut mounts = items(config, "mount").chain(items(config, "mounts"));
         let mut binds = items(config, "volumes").filter_map(|bind| bind.as_str()?.split_once(':'));

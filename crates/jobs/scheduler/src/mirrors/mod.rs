@@ -26,6 +26,7 @@ mod writer;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+pub(crate) use admission::writes_to;
 pub use admission::{ImageInspection, mirror_count_refusal, mirror_refusals, uncovered_image_volumes};
 use imbl::OrdMap;
 pub(crate) use placement::MirrorPin;

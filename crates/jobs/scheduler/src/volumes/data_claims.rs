@@ -49,13 +49,14 @@ pub(crate) fn volumes_of(group: &TaskGroup, index: u32) -> BTreeSet<String> {
 }
 
 impl TaskGroup {
-    /// Returns the names of the volumes of which its replicas do not each get their own.
-    pub fn volumes_shared_by_replicas(&self) -> Vec<String> {
+    /// Returns the names of the volumes that all its replicas write to, instead of each to its own.
+    pub fn volumes_written_by_all_replicas(&self) -> Vec<String> {
         let (first, second) = (volumes_of(self, 0), volumes_of(self, 1));
         let named = first
             .intersection(&second)
             .filter_map(|one| one.strip_prefix(NAMED_VOLUME));
-        named.map(str::to_owned).collect()
+        let written = named.filter(|name| crate::mirrors::writes_to(self, name));
+        written.map(str::to_owned).collect()
     }
 }
 

@@ -72,18 +72,30 @@ async fn a_file_that_repeats_a_service_in_a_job_of_its_own_gets_a_warning() {
 }
 
 #[tokio::test]
-async fn a_second_replica_on_a_named_volume_gets_a_warning() {
+async fn a_second_writer_on_a_volume_needs_a_confirmation() {
     let mut rig = JobsRig::prepare("solo", 1);
     rig.start().await;
-    for (name, volume, is_warned) in [("named", "rows:/data", true), ("anonymous", "/data", false)] {
+    for (name, volume, code, count) in [
+        ("named", "rows:/data", 2, 0),
+        ("reader", "rows:/data:ro", 0, 2),
+        ("anonymous", "/data", 0, 2),
+    ] {
         let service = json!({"image": "localhost/pg", "scale": 0, "volumes": [volume]});
         let project = json!({"name": name, "services": {"db": service}, "volumes": {"rows": {}}});
         rig.file("compose.yaml", &project.to_string());
         rig.revoada(0, &["apply", "-f", "compose.yaml"]);
-        let output = rig.revoada(0, &["job", "scale", name, "2"]);
-        assert_eq!(output.contains("share the volume named_rows"), is_warned, "{output}");
-        assert_eq!(output.contains("share the volume"), is_warned, "{output}");
+        let output = rig.command(0, &["job", "scale", name, "2"]).output().unwrap();
+        let text = printed(&output);
+        assert_eq!(output.status.code(), Some(code), "{text}");
+        assert_eq!(
+            text.contains("will write to the volume named_rows"),
+            code == 2,
+            "{text}"
+        );
+        let job = rig.call(0, "GET", &format!("/v1/job/{name}"), &Value::Null).unwrap();
+        assert_eq!(job["TaskGroups"][0]["Count"], count);
     }
+    rig.revoada(0, &["job", "scale", "named", "2", "--yes"]);
 }
 
 #[tokio::test]

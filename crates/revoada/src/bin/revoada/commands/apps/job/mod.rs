@@ -117,6 +117,9 @@ pub enum JobSubcommand {
         /// New count, preceded by the group if the job has several
         #[arg(value_name = "[GROUP] COUNT", required = true)]
         words: Vec<String>,
+        /// Starts a second replica that writes to the same volume without asking
+        #[arg(long)]
+        yes: bool,
     },
     /// Restarts the running tasks of a job on their nodes
     Restart {
@@ -193,7 +196,7 @@ pub async fn run(context: &CommandContext, mut arguments: JobArguments) -> Comma
         JobSubcommand::History(job) => Box::pin(history::run(context, &job)).await,
         JobSubcommand::Rollback(arguments) => Box::pin(rollback::run(context, arguments, false)).await,
         JobSubcommand::Stop { job, purge, yes } => stop(context, &job, purge, yes).await,
-        JobSubcommand::Scale { job, words } => scale(context, &job, &words).await,
+        JobSubcommand::Scale { job, words, yes } => scale(context, &job, &words, yes).await,
         JobSubcommand::Restart { job, group, alloc } => {
             restart(context, &job, group.as_deref(), alloc.as_deref()).await
         }
@@ -266,14 +269,16 @@ fn group_of<'a>(job: &'a Job, given: Option<&str>) -> Result<&'a str, CliError> 
     Err(CliError::invalid(message).hint(printable(&format!("its groups are {}", names.join(", ")))))
 }
 
-/// Returns a volume that had one replica of a group at most, and has several with `count`.
+/// Returns a volume to which at most one replica of a group writes, and several with `count`. The leader refuses that for a
+/// mirrored one.
 fn newly_shared_volume(job: &Value, group: &str, count: u32) -> Option<String> {
     let job = JobDocument::parse(job.clone()).ok()?;
     let group = job.group(group).filter(|group| group.count <= 1 && count > 1)?;
-    group.volumes_shared_by_replicas().into_iter().next()
+    let mut written = group.volumes_written_by_all_replicas().into_iter();
+    written.find(|volume| group.declared_mirror(volume, 0).is_none())
 }
 
-async fn scale(context: &CommandContext, job: &NamedJob, words: &[String]) -> CommandOutcome {
+async fn scale(context: &CommandContext, job: &NamedJob, words: &[String], yes: bool) -> CommandOutcome {
     let (group, count) = match words {
         [count] => (None, count),
         [group, count] => (Some(group.as_str()), count),
@@ -284,6 +289,12 @@ async fn scale(context: &CommandContext, job: &NamedJob, words: &[String]) -> Co
         .map_err(|_| CliError::invalid(format!("{count:?} is not a number of replicas")))?;
     let whole = job.read(context).await?;
     let group = group_of(&whole, group)?;
+    if let Some(volume) = newly_shared_volume(whole.json(), group, count) {
+        let question = format!(
+            "{count} replicas of {group} will write to the volume {volume}, which damages the files of most databases"
+        );
+        context.confirm(&question, yes).await?;
+    }
     context.name_target()?;
     let body = json!({"Count": count, "Target": {"Group": group}, "Message": "submitted by `revoada job scale`"});
     let answer = job
@@ -299,12 +310,6 @@ async fn scale(context: &CommandContext, job: &NamedJob, words: &[String]) -> Co
     })?;
     if whole.stop && !context.out.is_json() {
         note(format!("warning: the job stays stopped; {STARTS_AGAIN}"));
-    }
-    if let Some(volume) = newly_shared_volume(whole.json(), group, count) {
-        context.out.warn(&printable(&format!(
-            "replicas of {group} on one node now share the volume {volume}, which damages the files of most databases; \
-             to keep copies of a database, mirror its volume, and scale it back to 1"
-        )));
     }
     let failed = submit::unplaced(context, job, &answer).await;
     submit::warn_of_unplaced(job, &failed);
