@@ -18,6 +18,9 @@ pub struct ComposeSource {
 }
 
 impl ComposeSource {
+    /// The size of the longest file.
+    pub const BYTES_MAX: usize = super::limits::FILE_BYTES_MAX;
+
     /// Parses a file. Messages call it `name`.
     ///
     /// # Errors

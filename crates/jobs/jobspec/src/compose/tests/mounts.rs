@@ -187,3 +187,18 @@ fn a_mirrored_volume_is_named_in_the_groups_that_mount_it() {
         );
     }
 }
+
+#[test]
+fn more_mirrored_volumes_than_a_cluster_may_have_are_refused_without_a_cluster() {
+    let listed = |item: fn(u32) -> String| Vec::from_iter((0..3_000).map(item)).join(", ");
+    let mounts = listed(|at| format!("'v{at}:/v{at}'"));
+    let volumes = listed(|at| format!("v{at}: {{x-revoada: {{size: 32MiB}}}}"));
+    let file = service(&format!("volumes: [{mounts}]")) + &format!("volumes: {{{volumes}}}");
+    let target = JobTarget {
+        region: "global",
+        namespace: None,
+    };
+    let refused = admit_job(empty().translate(&file).unwrap().job, target).err();
+    let problems = refused.unwrap().problems.concat();
+    assert!(problems.contains("at most 256 mirrored volumes"), "{problems}");
+}

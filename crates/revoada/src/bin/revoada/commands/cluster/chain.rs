@@ -14,6 +14,9 @@ use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::output::{OutputDevice, OutputFormat, TextStyle, TextTable, paint};
 
+/// The largest exported chain, in bytes.
+const CHAIN_BYTES_MAX: u64 = 1 << 30;
+
 /// Shows, exports and verifies the signed history
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -108,7 +111,7 @@ fn render_blocks(history: &TransitionHistory, device: OutputDevice) -> String {
 }
 
 fn verify_file(context: &CommandContext, arguments: &ChainVerifyArguments) -> CommandOutcome {
-    let chain = files::read(&arguments.file)?;
+    let chain = files::read_up_to(&arguments.file, CHAIN_BYTES_MAX)?;
     let trust_file = &arguments.trust;
     let not_keys = |error: &(dyn std::error::Error + 'static)| {
         let message = format!("{} is not a trusted keys file", trust_file.display());

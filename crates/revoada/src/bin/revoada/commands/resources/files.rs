@@ -26,8 +26,8 @@ use crate::commands::apps::job::input::{ComposeArguments, is_job_file};
 use crate::connect::CommandContext;
 use crate::failure::CliError;
 
-/// The largest file or pipe, in bytes.
-const INPUT_BYTES_MAX: u64 = 1 << 30;
+/// The largest file or pipe, in bytes. Its parsed documents need several times as much memory.
+const INPUT_BYTES_MAX: u64 = 64 << 20;
 /// The most bytes that are read from a terminal or another device, which may never end.
 const DEVICE_BYTES_MAX: u64 = 16 << 20;
 
@@ -49,6 +49,11 @@ pub fn replaced_file() -> impl TypedValueParser<Value = PathBuf> {
 
 /// Reads a whole file, or stdin for `-`. Reading an input again returns the same.
 pub fn read(path: &Path) -> Result<Vec<u8>, CliError> {
+    read_up_to(path, INPUT_BYTES_MAX)
+}
+
+/// As [`read`], with another limit. A larger file is refused before it is read.
+pub fn read_up_to(path: &Path, bytes_max: u64) -> Result<Vec<u8>, CliError> {
     let is_stdin = path == Path::new("-");
     if let Some(bytes) = READ_ONCE.lock().get(path) {
         return Ok(bytes.clone());
@@ -61,13 +66,13 @@ pub fn read(path: &Path) -> Result<Vec<u8>, CliError> {
     };
     let file = file.map_err(unreadable)?;
     let found = file.metadata().map_err(unreadable)?;
-    if found.is_file() && found.len() > INPUT_BYTES_MAX {
-        return Err(too_large(INPUT_BYTES_MAX));
+    if found.is_file() && found.len() > bytes_max {
+        return Err(too_large(bytes_max));
     }
     let bytes_max = if found.file_type().is_char_device() {
-        DEVICE_BYTES_MAX
+        bytes_max.min(DEVICE_BYTES_MAX)
     } else {
-        INPUT_BYTES_MAX
+        bytes_max
     };
     let mut bytes = Vec::with_capacity(if found.is_file() { found.len() as usize } else { 0 });
     (&file).take(bytes_max).read_to_end(&mut bytes).map_err(unreadable)?;
@@ -83,8 +88,15 @@ pub fn read(path: &Path) -> Result<Vec<u8>, CliError> {
 
 /// Reads a text file, or stdin for `-`.
 pub fn read_text(path: &Path) -> Result<String, CliError> {
+    read_text_up_to(path, INPUT_BYTES_MAX)
+}
+
+/// As [`read_text`], with another limit.
+pub fn read_text_up_to(path: &Path, bytes_max: u64) -> Result<String, CliError> {
     let not_text = |error| CliError::invalid(format!("cannot read {}: {error}", name(path)));
-    decode_text(&read(path)?).map(Cow::into_owned).map_err(not_text)
+    decode_text(&read_up_to(path, bytes_max)?)
+        .map(Cow::into_owned)
+        .map_err(not_text)
 }
 
 /// Returns the name of an input for error messages.
@@ -419,6 +431,22 @@ mod tests {
                 message.ends_with(&format!("has more than {bytes_max} bytes")),
                 "{message}"
             );
+        }
+    }
+
+    #[test]
+    fn a_compose_file_is_refused_by_its_size_for_deploy_and_for_apply() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        file.as_file().set_len(900 << 20).unwrap();
+        let of_deploy = ComposeDocument::read(file.path()).unwrap_err();
+        let of_apply = manifests(&[file.path().to_owned()], None).unwrap_err();
+        for (error, bytes_max) in [(of_deploy, 1 << 20), (of_apply, INPUT_BYTES_MAX)] {
+            let message = &error.failure.message;
+            assert!(
+                message.ends_with(&format!("has more than {bytes_max} bytes")),
+                "{message}"
+            );
+            assert_eq!(error.code(), 2);
         }
     }
 

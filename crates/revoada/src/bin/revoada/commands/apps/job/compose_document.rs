@@ -54,7 +54,8 @@ fn stem(path: &Path) -> &str {
 impl ComposeDocument {
     /// Reads one file.
     pub fn read(path: &Path) -> Result<Self, CliError> {
-        let (text, name) = (files::read_text(path)?, files::name(path));
+        let text = files::read_text_up_to(path, ComposeSource::BYTES_MAX as u64)?;
+        let name = files::name(path);
         let source =
             ComposeSource::parse(&name, &text).map_err(|invalid| CliError::invalid(invalid.problems.concat()))?;
         Ok(Self {
