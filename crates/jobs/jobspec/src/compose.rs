@@ -12,6 +12,7 @@ mod command;
 mod container;
 mod copies;
 mod env_file;
+mod extension;
 mod fields;
 mod files;
 mod folders;

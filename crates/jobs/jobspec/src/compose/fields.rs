@@ -10,6 +10,7 @@ use std::fmt::Display;
 use revoada_core::go_syntax::{SECOND_NS, parse_duration_with_days_ns};
 use serde_json::Value;
 
+use super::extension::{EXTENSION, refuse_unread};
 use super::limits::REPORTED_MAX;
 use crate::InvalidJob;
 
@@ -197,12 +198,12 @@ impl<'a> ComposeField<'a> {
         let keys = self.entries().into_iter().map(|(key, _)| key);
         ComposeSection {
             field: self.clone(),
-            unread: RefCell::new(keys.filter(|key| !key.starts_with("x-")).collect()),
+            unread: RefCell::new(keys.filter(|key| *key == EXTENSION || !key.starts_with("x-")).collect()),
         }
     }
 }
 
-/// A mapping whose keys all have to be read, except the extensions `x-…`.
+/// A mapping whose keys all have to be read, except the extensions `x-…` of other programs.
 pub struct ComposeSection<'a> {
     /// The mapping.
     pub field: ComposeField<'a>,
@@ -234,7 +235,7 @@ impl<'a> ComposeSection<'a> {
 impl Drop for ComposeSection<'_> {
     fn drop(&mut self) {
         for key in self.unread.take() {
-            self.field.child(key).refuse("is an unknown key");
+            refuse_unread(&self.field, key);
         }
     }
 }

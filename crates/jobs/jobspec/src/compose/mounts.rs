@@ -215,7 +215,8 @@ impl<'a> ProjectStorage<'a> {
     }
 }
 
-fn volume_name(project: &str, key: &str, volume: &ComposeSection<'_>) -> String {
+pub(super) fn volume_name(project: &str, key: &str, volume: &ComposeSection<'_>) -> String {
+    volume.get("x-revoada");
     volume.ignore("labels", "");
     volume.refuse("driver_opts", ": mount it on the nodes, and use its absolute path");
     if !matches!(volume.get("driver").text(), None | Some("local")) {

@@ -9,6 +9,7 @@ use revoada_scheduler::limits::{GROUP_NETWORKS_MAX, NETWORK_ALIASES_MAX};
 use revoada_scheduler::{NetworkAttachment, default_network_of, is_host_name};
 use serde_json::{Value, json};
 
+use super::extension::{EXTENSION, refuse_unread};
 use super::fields::{ComposeField, ComposeSection};
 
 const DEFAULT_KEY: &str = "default";
@@ -71,6 +72,7 @@ impl<'a> ProjectNetworks<'a> {
                 "ipam" => value.warn("has no effect: all networks take their addresses from the cluster's range"),
                 "enable_ipv6" if value.flag() == Some(false) => {}
                 "enable_ipv4" if value.flag() == Some(true) => {}
+                EXTENSION => refuse_unread(field, EXTENSION),
                 _ if option.starts_with("x-") => {}
                 _ => value.warn("has no effect"),
             }

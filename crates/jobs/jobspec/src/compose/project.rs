@@ -130,6 +130,7 @@ pub fn translate(
     }
     let mut groups = networks.join_groups(&enabled, groups);
     groups.iter_mut().for_each(|group| storage.mirrors.add_to(group));
+    super::extension::refuse_unused(&top, name, &groups);
     for service in globals.iter().filter(|one| !globals.contains(networks.owner_of(one))) {
         let (mode, owner) = (
             services.child(service).child("deploy").child("mode"),

@@ -99,7 +99,13 @@ fn join(service: &ComposeSection<'_>, mut guest: Value, owner: &str, group: &mut
     }
     let of_guest = GroupFields::of_json(&guest);
     if of_guest.discards_image_volumes != GroupFields::of_json(group).discards_image_volumes {
-        (keys.child("x-revoada")).warn(format!("has no effect: image_volumes of {owner} counts for both"));
+        let rule = keys.child("x-revoada").child("image_volumes");
+        match rule.is_set() {
+            true => rule.refuse(format!(
+                "has no effect here: it belongs in services.{owner}.x-revoada, which counts for both"
+            )),
+            false => keys.warn(format!("discards the volumes of its image, as {owner} does")),
+        }
     }
     super::routes::join(guest["Ingress"].take(), group);
     let mut task = guest["Tasks"][0].take();

@@ -1,4 +1,5 @@
 mod encodings;
+mod extension;
 mod loading;
 mod mounts;
 mod networks;
