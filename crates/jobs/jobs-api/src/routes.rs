@@ -321,6 +321,7 @@ fn put_handler<'a>(call: &'a mut NomadCall, path: &[&'a str], body: Body) -> Opt
         ["job", id, "periodic/force"] => Box::pin(job_changes::force_launch(call, id)),
         ["job", id, "release-data"] => Box::pin(job_changes::release_data(call, body, id)),
         ["revoada", "volume", name, "adopt"] => Box::pin(volumes::adopt(call, name)),
+        ["revoada", "volume", name, "create"] => Box::pin(volumes::creation::create(call, body, name)),
         ["revoada", "volume", name, "import"] => Box::pin(transfers::import(call, name)),
         ["revoada", "volume", name, "move"] => Box::pin(transfers::relocate(call, name)),
         ["revoada", "volume", name, "cancel"] => Box::pin(transfers::cancel(call, name)),

@@ -64,6 +64,7 @@ pub use updates::changes::needs_new_allocations;
 pub use volumes::backup_records::*;
 pub use volumes::bound::*;
 pub use volumes::path_survey::{HostPathAnswers, HostPathState, HostPathStates};
+pub use volumes::creation::*;
 pub use volumes::records::*;
 pub use volumes::system_paths::is_system_path;
 pub use volumes::transfer_records::*;

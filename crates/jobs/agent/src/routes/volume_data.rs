@@ -248,7 +248,20 @@ impl EngineVolume<'_> {
         let Ok(result) = result else {
             return Err(program.crash().await);
         };
-        self.filled(&result.map_err(|failure| ClientRefusal::invalid(failure.message))?)
+        let summary = result.map_err(|failure| ClientRefusal::invalid(failure.message))?;
+        if mode == IMPORT && summary.files == 0 {
+            self.leave_owner_open().await?;
+        }
+        self.filled(&summary)
+    }
+
+    /// Lets the first container of an empty volume set its owner, as for any new volume. Docker does that by itself.
+    async fn leave_owner_open(&self) -> Result<(), ClientRefusal> {
+        if self.engine.as_ref().is_some_and(|engine| engine.is_podman) {
+            self.agent.volumes.remove(self.name).await.map_err(failed)?;
+            self.agent.volumes.create(self.name, &[]).await.map_err(failed)?;
+        }
+        Ok(())
     }
 
     /// Creates the volume, and answers when it has the files of the snapshot that `body` names on its disk.

@@ -33,7 +33,7 @@ async fn each_route_needs_its_role() {
         "PUT jobs, PUT job/web/plan, PUT job/web/scale, PUT job/web/revert, PUT job/web/stable, PUT job/web/evaluate, \
          PUT job/web/dispatch, PUT job/web/periodic/force, PUT job/web/release-data, GET client/fs/cat/ID, \
          GET revoada/volume/a/export, PUT revoada/volume/a/import, PUT revoada/volume/a/move, PUT revoada/volume/a/cancel, \
-         GET client/allocation/ID/run, GET client/allocation/ID/port-forward, \
+         PUT revoada/volume/b/create, GET client/allocation/ID/run, GET client/allocation/ID/port-forward, \
          GET client/allocation/ID/exec, PUT client/allocation/ID/signal, GET client/allocation/ID/gc, \
          PUT allocation/ID/stop, GET vars, GET var/a, PUT var/a, DELETE var/a, PUT namespace, DELETE namespace/team, \
          DELETE job/web",

@@ -24,7 +24,7 @@ use crate::transfer_runner::{TransferError, ask_about};
 use crate::volumes::audited;
 
 /// Returns the permission to begin, follow and cancel a transfer.
-fn permission_for(is_import: bool, volume: &NamespacedName) -> NomadPermission {
+pub(super) fn permission_for(is_import: bool, volume: &NamespacedName) -> NomadPermission {
     let resource = if is_import { VOLUME_CONTENT } else { VOLUMES };
     NomadPermission::on_volume(AccessVerb::Update, resource, volume)
 }
@@ -40,7 +40,7 @@ fn progress(call: &NomadCall, transfer: Option<&Arc<VolumeTransfer>>) -> NomadAn
 }
 
 /// Executes a command that begins a transfer, and answers with that.
-async fn begin(call: &NomadCall, volume: &NamespacedName, command: TransferCommand) -> NomadAnswer {
+pub(super) async fn begin(call: &NomadCall, volume: &NamespacedName, command: TransferCommand) -> NomadAnswer {
     let index = call.execute(WorkCommand::Transfer(command)).await?.index;
     let state = call.committed();
     let mut transfers = state.all::<VolumeTransfer>();

@@ -3,6 +3,7 @@
 mod backups;
 mod clocks;
 mod compose_updates;
+mod creation;
 mod data;
 mod exclusive;
 mod global_services;

@@ -4,6 +4,7 @@ pub(crate) mod backup_records;
 pub(crate) mod backups;
 pub(crate) mod bound;
 pub(crate) mod commands;
+pub(crate) mod creation;
 pub(crate) mod data_claims;
 pub(crate) mod former_claims;
 pub(crate) mod host_paths;

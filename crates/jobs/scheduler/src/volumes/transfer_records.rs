@@ -33,6 +33,9 @@ pub struct VolumeTransfer {
     pub obsolete: Vec<EngineCopy>,
     /// The user who began it.
     pub author: String,
+    /// The owner of the volume that the import creates, if an image declares that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub owner: Option<VolumeOwner>,
 }
 
 /// A volume in the engine of a node.
@@ -102,9 +105,11 @@ impl VolumeTransfer {
     }
 }
 
-/// A change of a transfer. Users give the first four, and the leader the others.
+/// A change of a transfer. Users give the first five, and the leader the others.
 #[derive(Debug, Clone)]
 pub enum TransferCommand {
+    /// Begins an import into a new volume.
+    Create(crate::VolumeCreation),
     /// Begins to move a volume.
     Move {
         /// The volume.

@@ -243,6 +243,7 @@ impl WorkState {
 
     pub(crate) fn run_transfer_command(&mut self, command: TransferCommand) -> Result<(), WorkRefused> {
         match command {
+            TransferCommand::Create(creation) => self.begin_creation(creation),
             TransferCommand::Move { volume, to, author } => {
                 self.check_move(&volume, to)?;
                 self.begin_transfer(&volume, to, author, None)
@@ -470,7 +471,8 @@ impl WorkState {
         match &transfer.original {
             Some(original) => self.relocate_volume(&transfer.key_on(original.node), &node, &filled.engine, engine_name),
             None => {
-                let VolumeOwner { job, image } = transfer.restored.clone().unwrap_or_default();
+                let owner = transfer.restored.as_ref().or(transfer.owner.as_ref());
+                let VolumeOwner { job, image } = owner.cloned().unwrap_or_default();
                 self.put(VolumeRecord {
                     job,
                     image,

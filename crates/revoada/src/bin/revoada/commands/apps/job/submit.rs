@@ -196,7 +196,8 @@ async fn plan(
     Ok((answer, action))
 }
 
-async fn lacks_namespace(context: &CommandContext, named: &NamedJob) -> bool {
+/// Returns true if the namespace of a job is known not to exist.
+pub async fn lacks_namespace(context: &CommandContext, named: &NamedJob) -> bool {
     let read = named
         .call::<IgnoredAny>(context, NomadRequest::get(&["namespace", &named.namespace]))
         .await;

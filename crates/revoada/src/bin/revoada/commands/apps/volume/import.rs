@@ -1,14 +1,16 @@
 //! `volume import`: fills a volume from a tar archive.
 
-use std::path::PathBuf;
+use std::io::Read;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use futures::{StreamExt as _, stream};
 use revoada::client::nomad::NomadRequest;
 use revoada_core::error::ErrorKind;
+use revoada_scheduler::VolumeTransfer;
 use serde_json::Value;
 
-use super::transfer::{call_transfer, follow, report};
+use super::transfer::{call_transfer, follow, report, require_success};
 use super::{NamedVolume, call};
 use crate::commands::apps::job::api::if_found;
 use crate::commands::resources::content::add::{open, read_in_thread};
@@ -40,6 +42,22 @@ pub async fn run(context: &CommandContext, arguments: &ImportArguments) -> Resul
         );
         context.confirm(&question, arguments.yes).await?;
     }
+    let request = NomadRequest::put(&["revoada", "volume", &volume.name, "import"], &Value::Null);
+    let request = volume.request(request.with("replace", &(exists || arguments.yes).to_string()));
+    match send_archive(context, &request, input, size_bytes, path).await {
+        Err(error) if error.kind() == ErrorKind::Conflict && !exists => Err(error.hint("run the command again")),
+        ended => report(context, &ended?),
+    }
+}
+
+/// Begins an import with `request`, sends the archive, and returns when the volume has it. Errors call the input `path`.
+pub(super) async fn send_archive(
+    context: &CommandContext,
+    request: &NomadRequest,
+    input: Box<dyn Read + Send>,
+    size_bytes: Option<u64>,
+    path: &Path,
+) -> Result<VolumeTransfer, CliError> {
     let bar = progress_bar("sending", size_bytes);
     let (mut chunks, mut read) = read_in_thread(input, bar.clone());
     // No service stops for a program that has not begun to write the archive.
@@ -48,24 +66,18 @@ pub async fn run(context: &CommandContext, arguments: &ImportArguments) -> Resul
     let first = first.map_err(|error| CliError::unreadable(path, &error))?;
     let chunks = stream::iter([Ok(first)]).chain(stream::poll_fn(move |context| chunks.poll_recv(context)));
 
-    let request = NomadRequest::put(&["revoada", "volume", &volume.name, "import"], &Value::Null);
-    let request = volume.request(request.with("replace", &(exists || arguments.yes).to_string()));
     let client = context.find().await?.client;
-    let begun = call_transfer(context, &request)
-        .await
-        .map_err(|error| match error.kind() {
-            ErrorKind::Conflict if !exists => error.hint("run the command again"),
-            _ => error,
-        })?;
+    let begun = call_transfer(context, request).await?;
     let id = begun.transfer.id.to_string();
     let upload = NomadRequest::put(&["revoada", "transfer", &id, "archive"], &Value::Null);
     // The record has the outcome, also if the connection broke when the node refused the rest.
     let uploaded = client.nomad_upload(&upload, chunks.boxed()).await;
     bar.finish_and_clear();
     let ended = follow(context, begun, "importing").await?;
-    report(context, &ended).map_err(|failure| match (read.try_recv(), uploaded) {
+    require_success(&ended).map_err(|failure| match (read.try_recv(), uploaded) {
         (Ok(Err(error)), _) => CliError::unreadable(path, &error),
         (_, Err(error)) if error.kind() == ErrorKind::Denied => error.into(),
         _ => failure,
-    })
+    })?;
+    Ok(ended)
 }

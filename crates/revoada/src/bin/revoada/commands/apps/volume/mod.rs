@@ -1,6 +1,7 @@
 //! `volume`: the data that jobs keep on nodes.
 
 mod adopt;
+pub mod create;
 mod delete;
 pub mod evacuate;
 mod export;
@@ -28,6 +29,7 @@ use crate::output::OutputFormat;
 Examples:
   revoada volume list -A
   revoada volume inspect shop_db
+  revoada volume create photos --node node-2
   revoada volume export shop_db --to db.tar
   revoada volume import shop_db --from db.tar
   revoada volume move shop_db --to node-2
@@ -51,6 +53,8 @@ pub enum VolumeSubcommand {
     List(list::ListArguments),
     /// Shows everything about a volume
     Inspect(NamedVolume),
+    /// Creates an empty volume, such as an external one of a Compose file
+    Create(NamedVolume),
     /// Writes the files of a volume as a tar archive
     Export(export::ExportArguments),
     /// Creates a volume from a tar archive, or replaces its files
@@ -138,6 +142,7 @@ pub async fn run(context: &CommandContext, arguments: VolumeArguments) -> Comman
     match arguments.what {
         VolumeSubcommand::List(arguments) => list::list(context, &arguments).await,
         VolumeSubcommand::Inspect(volume) => list::inspect(context, &volume).await,
+        VolumeSubcommand::Create(volume) => create::run(context, &volume).await,
         VolumeSubcommand::Export(arguments) => export::run(context, &arguments).await.map(|()| CommandExit::Done),
         VolumeSubcommand::Import(arguments) => import::run(context, &arguments).await.map(|()| CommandExit::Done),
         VolumeSubcommand::Move(arguments) => transfer::relocate(context, &arguments)

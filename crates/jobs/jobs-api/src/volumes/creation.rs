@@ -1,0 +1,41 @@
+//! The route that creates a volume.
+
+use axum::body::Body;
+use revoada_scheduler::{TransferCommand, VolumeCreation, VolumeKey};
+
+use super::audited;
+use super::transfers::{begin, permission_for};
+use crate::call::{NomadAnswer, NomadCall};
+use crate::read::node_named;
+use crate::refusal::NomadRefusal;
+
+/// Begins the import into a new volume, on the node `?node=`, or else on the one that the client called. The field `Image`
+/// names the replica whose image declares it.
+pub(crate) async fn create(call: &mut NomadCall, body: Body, name: &str) -> NomadAnswer {
+    let volume = call.key_to_change(name)?;
+    call.authorize(audited("create", &volume), permission_for(true, &volume))
+        .await?;
+    let of_image = call
+        .fields(body)
+        .await?
+        .take("Image")
+        .map(serde_json::from_value)
+        .transpose();
+    let of_image =
+        of_image.map_err(|error| NomadRefusal::bad_request(format!("the field Image is not valid: {error}")))?;
+    let state = call.newest().await?;
+    let node = match call.query.get("node") {
+        Some(node) => node_named(&state, node)?.id,
+        None => call.called_node().unwrap_or_default(),
+    };
+    let creation = VolumeCreation {
+        volume: VolumeKey {
+            namespace: volume.namespace.clone(),
+            name: volume.name.clone(),
+            node,
+        },
+        of_image,
+        author: call.caller.user().to_string(),
+    };
+    begin(call, &volume, TransferCommand::Create(creation)).await
+}
