@@ -35,6 +35,7 @@ mod swarm;
 #[cfg(test)]
 mod tests;
 mod variables;
+mod volumes;
 mod yaml;
 
 use crate::interpolation::{DOLLAR_KEY, literal};
@@ -49,6 +50,7 @@ use copies::BinaryFiles;
 use fields::{ComposeField, ComposeReport};
 pub use files::{ComposeEntry, ComposeFiles, ComposeFolder};
 pub use source::{ComposeSource, is_compose_file};
+pub use volumes::DeclaredVolume;
 
 /// The Compose files of a project, with their context.
 #[derive(Clone, Copy)]

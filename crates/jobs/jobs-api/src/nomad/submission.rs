@@ -153,6 +153,7 @@ pub(crate) async fn register(call: &mut NomadCall, body: Body, path_id: Option<&
     let standing = call.authorize(AuditedChange::of_job(verb.name(), &key), needed).await?;
     let AdmittedJob { job, mut warnings } = submitted.admitted?;
     require_pool(&before, &job)?;
+    crate::volumes::creation::require_external(&before, &key.namespace, &fields.texts("ExternalVolumes")?)?;
     warnings.extend(route_warnings(call, &before, &job).await?);
     let create_namespace = fields.flag("CreateNamespace")? && before.get::<JobNamespace>(&key.namespace).is_none();
     if create_namespace {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use revoada_scheduler::{VolumeCommand, VolumeReport, WorkCommand, engine_volume_name};
 use revoada_store::audit::{AuditLog, CHANGES_LOG_FOLDER, read_page};
 
-use super::cluster::{Fixture, NODE};
+use super::cluster::{Fixture, NODE, job};
 
 #[tokio::test]
 async fn viewers_list_editors_delete_administrators_adopt_and_the_audit_log_has_the_changes() {
@@ -74,4 +74,22 @@ async fn viewers_list_editors_delete_administrators_adopt_and_the_audit_log_has_
         "vic delete Volume default/data: denied",
     ];
     assert_eq!(lines, expected);
+}
+
+#[tokio::test]
+async fn a_job_is_refused_until_its_external_volume_exists() {
+    let api = Fixture::start().await;
+    let body = serde_json::json!({"Job": job("web", "docker"), "ExternalVolumes": ["data"]}).to_string();
+    let refused = api.ask(&api.root, "PUT /v1/jobs", &body).await;
+    assert!(refused.text.contains("revoada volume create data"), "{}", refused.text);
+    let report = VolumeReport {
+        engine: "podman".to_owned(),
+        present: [engine_volume_name(NODE, "default", "data")].into(),
+        ..VolumeReport::default()
+    };
+    for command in [VolumeCommand::Enable, VolumeCommand::Report { node: NODE, report }] {
+        api.cluster.apply(WorkCommand::Volume(command)).unwrap();
+    }
+    let accepted = api.ask(&api.root, "PUT /v1/jobs", &body).await;
+    assert_eq!(accepted.status, 200, "{}", accepted.text);
 }

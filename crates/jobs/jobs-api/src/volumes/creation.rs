@@ -1,7 +1,8 @@
-//! The route that creates a volume.
+//! The route that creates a volume, and the check of the volumes that a job must not create.
 
 use axum::body::Body;
-use revoada_scheduler::{TransferCommand, VolumeCreation, VolumeKey};
+use revoada_core::error::ErrorKind;
+use revoada_scheduler::{TransferCommand, VolumeCreation, VolumeKey, WorkState, missing_volume_advice};
 
 use super::audited;
 use super::transfers::{begin, permission_for};
@@ -38,4 +39,14 @@ pub(crate) async fn create(call: &mut NomadCall, body: Body, name: &str) -> Noma
         author: call.caller.user().to_string(),
     };
     begin(call, &volume, TransferCommand::Create(creation)).await
+}
+
+/// Refuses a job unless its namespace has the volumes that its submission lists as `ExternalVolumes`.
+pub(crate) fn require_external(state: &WorkState, namespace: &str, names: &[String]) -> Result<(), NomadRefusal> {
+    let Some(name) = names.iter().find(|name| !state.has_volume(namespace, name)) else {
+        return Ok(());
+    };
+    let advice = missing_volume_advice(namespace, name);
+    let text = format!("the external volume {name:?} does not exist; {advice}");
+    Err(NomadRefusal::of_server(ErrorKind::Invalid, text))
 }

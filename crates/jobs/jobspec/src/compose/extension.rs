@@ -9,8 +9,7 @@ use revoada_scheduler::{GroupFields, MetaFields as _};
 use serde_json::Value;
 
 use super::fields::{ComposeField, ComposeSection};
-use super::mounts::volume_name;
-use crate::admission::items;
+use super::volumes::{mount_sources, volume_name};
 
 /// The key of revoada's own settings.
 pub const EXTENSION: &str = "x-revoada";
@@ -60,9 +59,7 @@ pub fn refuse_unused(top: &ComposeSection<'_>, project: &str, groups: &[Value]) 
             mirrored.extend(mirrors.into_keys());
         }
     }
-    // The services of other profiles count too.
-    let mounts = members("services").flat_map(|(_, service)| items(&service["volumes"]));
-    let sources: BTreeSet<&str> = mounts.filter_map(source_of).collect();
+    let sources: BTreeSet<&str> = mount_sources(top.field.value).collect();
     for (key, volume) in top.get("volumes").entries() {
         let own = volume.child(EXTENSION);
         if own.is_set() && !sources.contains(key) && !mirrored.contains(&volume_name(project, key, &volume.section())) {
@@ -70,13 +67,5 @@ pub fn refuse_unused(top: &ComposeSection<'_>, project: &str, groups: &[Value]) 
                 "has no effect: no service mounts this volume; add `{key}:/PATH` to the volumes of a service"
             ));
         }
-    }
-}
-
-/// Returns the source of an entry of a service's `volumes`.
-fn source_of(mount: &Value) -> Option<&str> {
-    match mount.as_str() {
-        Some(short) => short.split(':').next(),
-        None => mount["source"].as_str(),
     }
 }

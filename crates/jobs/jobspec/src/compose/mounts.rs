@@ -21,6 +21,7 @@ use super::limits::{DEPTH_MAX, SHIPPED_BYTES_MAX, SHIPPED_FILES_MAX};
 use super::mirrors::ProjectMirrors;
 use super::modes::{is_private, mode, readable_by_all};
 use super::secrets::{external_item, secret_template};
+use super::volumes::volume_name;
 use super::{ComposeInput, literal};
 
 /// Files that only keep an empty folder in a repository.
@@ -212,28 +213,6 @@ impl<'a> ProjectStorage<'a> {
                 definition.path
             )),
         }
-    }
-}
-
-pub(super) fn volume_name(project: &str, key: &str, volume: &ComposeSection<'_>) -> String {
-    volume.get("x-revoada");
-    volume.ignore("labels", "");
-    volume.refuse("driver_opts", ": mount it on the nodes, and use its absolute path");
-    if !matches!(volume.get("driver").text(), None | Some("local")) {
-        volume.refuse("driver", ": use the driver local");
-    }
-    let (external, name) = (volume.get("external"), volume.get("name").text());
-    let (is_external, name) = match external.value.is_object() {
-        true => (true, external.section().get("name").text().or(name)),
-        false => (external.flag() == Some(true), name),
-    };
-    if is_external {
-        external.warn("the job uses a volume of its namespace, which starts empty, and not an existing Docker volume");
-    }
-    match (name, is_external) {
-        (Some(name), _) => name.to_owned(),
-        (None, true) => key.to_owned(),
-        (None, false) => format!("{project}_{key}"),
     }
 }
 

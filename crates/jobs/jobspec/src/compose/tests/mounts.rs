@@ -202,3 +202,12 @@ fn more_mirrored_volumes_than_a_cluster_may_have_are_refused_without_a_cluster()
     let problems = refused.unwrap().problems.concat();
     assert!(problems.contains("at most 256 mirrored volumes"), "{problems}");
 }
+
+#[test]
+fn declared_volumes_have_the_names_that_docker_compose_gives_them() {
+    let volumes = "volumes: {a: {}, b: {name: own}, c: {external: true}, d: {external: {name: old}}}";
+    let model = empty().with_input(&(service("") + volumes), load_compose).unwrap();
+    let declared = model.declared_volumes();
+    let found = Vec::from_iter(declared.iter().map(|one| (one.name.as_str(), one.is_external)));
+    assert_eq!(found, [("myshop_a", false), ("own", false), ("c", true), ("old", true)]);
+}

@@ -28,6 +28,7 @@ use super::job::api::{self, NamedJob};
 use super::job::input::{ComposeArguments, cannot_run};
 use super::job::rollout::{self, RolloutOutcome, RolloutWatch};
 use super::job::runners::WorkRunners;
+use super::job::volume_checks::VolumeChecks;
 use super::job::{compose_cluster, secret, submit};
 use crate::commands::access::permissions;
 use crate::connect::CommandContext;
@@ -102,6 +103,7 @@ pub async fn run(context: &CommandContext, arguments: &DeployArguments) -> Comma
     };
     let builds = take_builds(&mut model, settings).map_err(|invalid| cannot_run(&document.described(), invalid))?;
     context.name_target()?;
+    let volumes = VolumeChecks { context };
     if !WorkRunners::of(context).await?.has_jobs() {
         document.prepare(&model, compose, namespace, &ComposeCluster::default())?;
         if *dry_run {
@@ -114,6 +116,7 @@ pub async fn run(context: &CommandContext, arguments: &DeployArguments) -> Comma
     let cluster = compose_cluster::ask(context, &named).await?;
     let mut prepared = document.prepare(&model, compose, namespace, &cluster)?;
     Box::pin(secret::fill_external(context, &mut prepared)).await?;
+    Box::pin(volumes.of_project(&mut prepared, &model)).await?;
     if *dry_run {
         let planned = Box::pin(submit::submit(context, &prepared, None, true)).await?;
         let services: Vec<&str> = builds.iter().map(|build| build.service.as_str()).collect();

@@ -52,6 +52,8 @@ pub struct PreparedJob {
     pub secrets: BTreeMap<String, StringMap>,
     /// Parts of its file that have no effect, or that no node will take.
     pub warnings: Vec<String>,
+    /// The volumes that have to exist before it runs.
+    pub external_volumes: Vec<String>,
 }
 
 impl PreparedJob {
@@ -72,6 +74,7 @@ impl PreparedJob {
             job,
             submission: Value::Null,
             secrets: BTreeMap::new(),
+            external_volumes: Vec::new(),
             warnings: revoada_agent::refusals_of_nodes(&admitted.job),
         })
     }

@@ -29,6 +29,7 @@ mod session;
 mod status;
 pub mod submit;
 pub mod tasks;
+pub mod volume_checks;
 pub mod work;
 
 use clap::builder::NonEmptyStringValueParser;

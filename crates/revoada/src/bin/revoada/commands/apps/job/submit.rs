@@ -235,6 +235,7 @@ async fn register(
     let body = json!({
         "Job": prepared.job, "Submission": prepared.submission, "CreateNamespace": true,
         "EnforceIndex": if_revision.is_some(), "JobModifyIndex": if_revision.unwrap_or_default(),
+        "ExternalVolumes": prepared.external_volumes,
     });
     let answer: JobChange = named.call(context, NomadRequest::put(&["jobs"], &body)).await?;
     match &former {

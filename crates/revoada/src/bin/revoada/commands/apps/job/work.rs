@@ -11,6 +11,7 @@ use super::compose_cluster;
 use super::input::{PreparedJob, is_job_file, prepare_job_file};
 use super::resource_notes;
 use super::runners::{WorkRunners, is_work};
+use super::volume_checks::VolumeChecks;
 use crate::commands::resources::apply::ApplyArguments;
 use crate::commands::resources::files::{ComposeInputFile, InputDocuments};
 use crate::connect::CommandContext;
@@ -72,6 +73,7 @@ impl AppliedWork {
         }
         refuse_shared_projects(&compose, arguments)?;
         warn_of_unmerged_overrides(context, &compose)?;
+        let volumes = VolumeChecks { context };
         for pod in resources
             .iter()
             .filter(|one| runners.has_jobs() && is_work(one) && !runners.leave_idle(one))
@@ -95,6 +97,7 @@ impl AppliedWork {
                 let model = document.load(&arguments.compose)?;
                 let mut job = document.prepare(&model, &arguments.compose, namespace, &cluster)?;
                 super::secret::fill_external(context, &mut job).await?;
+                Box::pin(volumes.of_project(&mut job, &model)).await?;
                 work.steps.push(ApplyStep::Job(Box::new(job)));
             }
             match resource {
