@@ -8,6 +8,7 @@
 
 mod assignment;
 mod caller;
+mod claims;
 mod forwarding;
 mod heartbeat;
 mod image_digests;

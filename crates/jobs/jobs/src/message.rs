@@ -38,6 +38,8 @@ pub mod path {
     pub const LOCATE: &str = "/locate";
     /// Asks the leader for the images of the work of the node in the body.
     pub const IMAGES: &str = "/images";
+    /// Asks the leader whether the volume in the body exists.
+    pub const HAS_VOLUME: &str = "/has-volume";
     /// Prefix of a request of Nomad's API, to the leader.
     pub const API: &str = "/api";
     /// Prefix of a connection to an allocation, which the leader relays.

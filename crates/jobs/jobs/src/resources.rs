@@ -279,6 +279,8 @@ impl RunningBackend {
                     Err(error) => return Err(error),
                 },
             };
+            // A stored claim may have lost its volume, or never have had one.
+            self.service.check_claim(&wanted, &content).await?;
             documents.insert(reference, content);
         }
         Ok(documents)
@@ -297,6 +299,9 @@ impl StoreBackend for RunningBackend {
 
     async fn apply(&self, request: ApplyRequest) -> Result<Vec<ApplyResult>, StoreError> {
         self.service.check_resources(&request.resources)?;
+        for resource in &request.resources {
+            self.service.check_claim(&resource.reference, &resource.content).await?;
+        }
         let ingresses = request.resources.iter().enumerate();
         let mut ingresses: Vec<_> = ingresses
             .filter_map(|(at, one)| Some((at, IngressSubmission::of(one)?)))

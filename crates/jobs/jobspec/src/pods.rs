@@ -6,6 +6,7 @@
 
 mod backup;
 mod batch;
+mod claims;
 mod container;
 mod environment;
 mod mirrors;
@@ -27,6 +28,7 @@ use serde_json::{Value, json};
 
 use crate::InvalidJob;
 use crate::admission::{is_zero, items, text};
+pub use claims::data_source_of_claim;
 use reader::{PodReader, PodTemplate, seconds_ns};
 pub use service::{TranslatedService, host_options_of_service, is_service, pod_identity, service_of_resource};
 

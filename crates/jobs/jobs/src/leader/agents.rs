@@ -96,6 +96,7 @@ impl LeadingTerm {
             path::ASSIGNMENT => term.assignment(peer, &standing).await,
             path::LOCATE => term.locate(node, &standing, request.into_body()).await,
             path::IMAGES => term.images(request.into_body()).await,
+            path::HAS_VOLUME => term.has_volume(request.into_body()).await,
             path::RESOURCE => term.run_resource(request.into_body()).await,
             path::HOST_PATHS => term.try_host_paths(request.into_body()).await,
             path::SERVICES => term.put_services(request.into_body()).await,

@@ -21,6 +21,7 @@ mod stale_copy;
 mod term;
 mod untrusted;
 mod upkeep;
+mod volumes;
 
 use std::sync::Arc;
 use std::time::Duration;

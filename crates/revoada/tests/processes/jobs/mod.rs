@@ -6,6 +6,7 @@ mod deploy;
 mod doctor;
 mod drains;
 mod exclusive;
+mod existing_data;
 mod files;
 mod host_paths;
 mod ingress;

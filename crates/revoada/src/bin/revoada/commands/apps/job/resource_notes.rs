@@ -3,11 +3,6 @@
 use revoada_core::resource::Resource;
 use revoada_jobspec::{is_service, service_of_resource};
 
-/// The fields of a claim that name existing data.
-const DATA_SOURCES: [&str; 4] = ["volumeName", "selector", "dataSource", "dataSourceRef"];
-const EMPTY_VOLUME: &str =
-    "a claim gets a named volume, which starts empty; `revoada volume import` fills it with existing data";
-
 /// Returns the warning about a resource that has no effect, or not the one that matters most.
 fn missing_effect(resource: &Resource) -> Option<String> {
     let reference = &resource.reference;
@@ -17,11 +12,9 @@ fn missing_effect(resource: &Resource) -> Option<String> {
         }
         ("autoscaling", "HorizontalPodAutoscaler") => "it is stored, but scales nothing",
         ("policy", "PodDisruptionBudget") => "it is stored, but drains do not obey it",
-        ("", "PersistentVolume") => return Some(format!("it is stored, but no Pod gets its data: {EMPTY_VOLUME}")),
-        ("", "PersistentVolumeClaim") => {
-            let is_set = |field: &&str| !resource.content["spec"][field].is_null();
-            let field = DATA_SOURCES.into_iter().find(is_set)?;
-            return Some(format!("spec.{field} has no effect: {EMPTY_VOLUME}"));
+        ("", "PersistentVolume") => {
+            "it is stored, but no Pod gets its data: a claim gets the volume of its own name, which `revoada volume import` \
+             fills"
         }
         _ => return None,
     };
@@ -52,11 +45,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn resources_that_name_existing_data_or_do_nothing_get_a_warning() {
+    fn resources_that_do_nothing_get_a_warning() {
         let claim = "PersistentVolumeClaim";
         for (version, kind, spec, part) in [
-            ("v1", "PersistentVolume", json!({}), Some("starts empty")),
-            ("v1", claim, json!({"volumeName": "old"}), Some("spec.volumeName")),
+            ("v1", "PersistentVolume", json!({}), Some("no Pod gets its data")),
             ("v1", claim, json!({"accessModes": ["ReadWriteOnce"]}), None),
             ("autoscaling/v2", "HorizontalPodAutoscaler", json!({}), Some("scales")),
             ("policy/v1", "PodDisruptionBudget", json!({}), Some("drains")),
