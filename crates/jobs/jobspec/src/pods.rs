@@ -87,6 +87,12 @@ impl PodJob {
         reader.found.into_warnings()
     }
 
+    /// Returns the job of a resource without the contents of its ConfigMaps, Secrets and claims. It is not validated.
+    pub fn outline(resource: &Value) -> Value {
+        let referenced = ReferencedDocuments::new();
+        PodReader::new(resource, &referenced).job()
+    }
+
     /// Returns the ConfigMaps, Secrets and claims that a resource refers to.
     pub fn references(resource: &Value) -> Vec<DocumentReference> {
         let pod = &PodTemplate::of(resource).object["spec"];

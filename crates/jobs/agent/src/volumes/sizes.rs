@@ -54,7 +54,8 @@ impl VolumeMeter {
     }
 }
 
-/// Returns the space of everything in a folder, as `du` does. It blocks.
+/// Returns the space of everything in a folder, as `du` does. An empty file counts as one byte, so that only an empty
+/// volume has the size 0. It blocks.
 fn size_of(folder: &Path) -> io::Result<u64> {
     let root = rustix::fs::open(folder, OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
     size_below(root, 0, Instant::now() + MEASURE_TIME_MAX, &mut BTreeSet::new())
@@ -83,7 +84,7 @@ fn size_below(folder: OwnedFd, depth: usize, deadline: Instant, linked: &mut BTr
             continue;
         }
         let blocks = u64::try_from(stat.st_blocks).unwrap_or(0);
-        bytes = bytes.saturating_add(blocks.saturating_mul(BLOCK_BYTES));
+        bytes = bytes.saturating_add(blocks.saturating_mul(BLOCK_BYTES).max(1));
     }
     Ok(bytes)
 }
@@ -107,5 +108,13 @@ mod tests {
         std::os::unix::fs::symlink(outside.path(), at("link")).unwrap();
         let bytes = size_of(volume.path()).unwrap();
         assert!((1 << 20..3 << 19).contains(&bytes), "{bytes}");
+    }
+
+    #[test]
+    fn only_a_volume_without_files_has_the_size_0() {
+        let volume = tempfile::tempdir().unwrap();
+        assert_eq!(size_of(volume.path()).unwrap(), 0);
+        std::fs::write(volume.path().join("empty"), "").unwrap();
+        assert!(size_of(volume.path()).unwrap() > 0);
     }
 }

@@ -26,6 +26,7 @@ use crate::commands::apps::job::job_variables::JobFileArguments;
 use crate::commands::apps::job::rollout::{self, RolloutWatch};
 use crate::commands::apps::job::runners::is_work_kind;
 use crate::commands::apps::job::submit;
+use crate::commands::apps::job::volume_checks::VolumeAnswers;
 use crate::commands::apps::job::work::{AppliedWork, ApplyStep};
 use crate::commands::cluster::declare;
 use crate::commands::interruption::Interruption;
@@ -86,6 +87,8 @@ pub struct ApplyArguments {
     pub compose: ComposeArguments,
     #[command(flatten)]
     pub variables: JobFileArguments,
+    #[command(flatten)]
+    pub volumes: VolumeAnswers,
 }
 
 pub async fn run(context: &CommandContext, arguments: &ApplyArguments) -> CommandOutcome {

@@ -28,7 +28,7 @@ use super::job::api::{self, NamedJob};
 use super::job::input::{ComposeArguments, cannot_run};
 use super::job::rollout::{self, RolloutOutcome, RolloutWatch};
 use super::job::runners::WorkRunners;
-use super::job::volume_checks::VolumeChecks;
+use super::job::volume_checks::{VolumeAnswers, VolumeChecks};
 use super::job::{compose_cluster, secret, submit};
 use crate::commands::access::permissions;
 use crate::connect::CommandContext;
@@ -76,6 +76,8 @@ pub struct DeployArguments {
     /// Switches jobs on without asking, if the cluster runs none yet
     #[arg(long)]
     yes: bool,
+    #[command(flatten)]
+    volumes: VolumeAnswers,
 }
 
 /// A service that is healthy.
@@ -103,7 +105,11 @@ pub async fn run(context: &CommandContext, arguments: &DeployArguments) -> Comma
     };
     let builds = take_builds(&mut model, settings).map_err(|invalid| cannot_run(&document.described(), invalid))?;
     context.name_target()?;
-    let volumes = VolumeChecks { context };
+    let volumes = VolumeChecks {
+        context,
+        answers: arguments.volumes,
+        dry_run: *dry_run,
+    };
     if !WorkRunners::of(context).await?.has_jobs() {
         document.prepare(&model, compose, namespace, &ComposeCluster::default())?;
         if *dry_run {
@@ -116,7 +122,7 @@ pub async fn run(context: &CommandContext, arguments: &DeployArguments) -> Comma
     let cluster = compose_cluster::ask(context, &named).await?;
     let mut prepared = document.prepare(&model, compose, namespace, &cluster)?;
     Box::pin(secret::fill_external(context, &mut prepared)).await?;
-    Box::pin(volumes.of_project(&mut prepared, &model)).await?;
+    Box::pin(volumes.of_project(&mut prepared, &model, &folder)).await?;
     if *dry_run {
         let planned = Box::pin(submit::submit(context, &prepared, None, true)).await?;
         let services: Vec<&str> = builds.iter().map(|build| build.service.as_str()).collect();

@@ -7,6 +7,7 @@ use revoada::client::message::AppliedResource;
 use revoada_core::resource::Resource;
 use revoada_jobspec::PodJob;
 
+use super::api::NamedJob;
 use super::compose_cluster;
 use super::input::{PreparedJob, is_job_file, prepare_job_file};
 use super::resource_notes;
@@ -73,12 +74,19 @@ impl AppliedWork {
         }
         refuse_shared_projects(&compose, arguments)?;
         warn_of_unmerged_overrides(context, &compose)?;
-        let volumes = VolumeChecks { context };
+        let volumes = VolumeChecks {
+            context,
+            answers: arguments.volumes,
+            dry_run: arguments.dry_run,
+        };
         for pod in resources
             .iter()
             .filter(|one| runners.has_jobs() && is_work(one) && !runners.leave_idle(one))
         {
-            for warning in PodJob::warnings(&pod.content) {
+            let job = PodJob::outline(&pod.content);
+            let named = NamedJob::new(job["ID"].as_str().unwrap_or_default(), Some(&pod.reference.namespace));
+            let questions = Box::pin(volumes.of_job(&named, &job)).await?;
+            for warning in PodJob::warnings(&pod.content).into_iter().chain(questions) {
                 note(printable(&format!("warning: {}: {warning}", pod.reference)));
             }
             work.has_pods = true;
@@ -97,13 +105,15 @@ impl AppliedWork {
                 let model = document.load(&arguments.compose)?;
                 let mut job = document.prepare(&model, &arguments.compose, namespace, &cluster)?;
                 super::secret::fill_external(context, &mut job).await?;
-                Box::pin(volumes.of_project(&mut job, &model)).await?;
+                Box::pin(volumes.of_project(&mut job, &model, &document.folder()?)).await?;
                 work.steps.push(ApplyStep::Job(Box::new(job)));
             }
             match resource {
                 Some(resource) if runners.has_jobs() && is_job_file(&resource) => {
                     let folder = job_folders.get(&position).map(PathBuf::as_path);
-                    let job = prepare_job_file(&resource, &arguments.variables, folder)?;
+                    let mut job = prepare_job_file(&resource, &arguments.variables, folder)?;
+                    let questions = Box::pin(volumes.of_job(&job.named, &job.job)).await?;
+                    job.warnings.extend(questions);
                     work.steps.push(ApplyStep::Job(Box::new(job)));
                 }
                 Some(resource) => work.add(resource, runners),

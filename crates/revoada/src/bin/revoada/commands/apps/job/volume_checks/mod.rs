@@ -5,31 +5,114 @@
 
 mod mounts;
 mod stored;
+mod switches;
+#[cfg(test)]
+mod tests;
 
+use std::io;
+use std::path::Path;
+
+use clap::Args;
+use revoada_core::access::{AccessRequest, AccessVerb, JOBS_GROUP};
 use revoada_core::text::enumerated;
 use revoada_jobspec::compose::ComposeModel;
 use revoada_scheduler::missing_volume_advice;
+use serde_json::Value;
 
 use self::mounts::VolumeMount;
 use self::stored::StoredVolumes;
+use super::api::NamedJob;
 use super::input::PreparedJob;
+use crate::commands::access::permissions;
+use crate::confirm::confirm_by_flag;
 use crate::connect::CommandContext;
 use crate::failure::CliError;
 
-/// The checks of one command.
+const SWITCH_FLAG: &str = "--switch-volumes";
+
+/// The flags that answer the questions about volumes in advance.
+#[derive(Debug, Clone, Copy, Args)]
+pub struct VolumeAnswers {
+    /// Lets a new, empty volume take the place of one that holds files
+    #[arg(long)]
+    switch_volumes: bool,
+}
+
+/// The checks of one command. In a dry run they ask nothing, and add their questions to the job's warnings.
 pub struct VolumeChecks<'a> {
     pub context: &'a CommandContext,
+    pub answers: VolumeAnswers,
+    pub dry_run: bool,
 }
 
 impl VolumeChecks<'_> {
     /// Checks the job of a Compose project in `folder`, and notes in it what its submission has to import and to require.
-    pub async fn of_project(&self, prepared: &mut PreparedJob, model: &ComposeModel) -> Result<(), CliError> {
+    pub async fn of_project(
+        &self,
+        prepared: &mut PreparedJob,
+        model: &ComposeModel,
+        folder: &Path,
+    ) -> Result<(), CliError> {
         let stored = StoredVolumes::read(self.context, &prepared.named, false).await?;
         let (mounts, declared) = (VolumeMount::all_of(&prepared.job), model.declared_volumes());
         let external = declared.iter().filter(|volume| volume.is_external);
         let mounted = external.filter(|volume| mounts.iter().any(|mount| mount.source == volume.name));
         prepared.external_volumes = mounted.map(|volume| volume.name.clone()).collect();
-        require_external(prepared, &stored)
+        require_external(prepared, &stored)?;
+        // Any other volume stands for a relative path, and starts with its files.
+        let mut empty_folders = model.folder_volumes();
+        empty_folders.retain(|_, source| lacks_files(&folder.join(*source)));
+        let starts_empty = |mount: &VolumeMount| match declared.iter().any(|volume| volume.name == mount.source) {
+            true => true,
+            false => mount.is_per_replica() || empty_folders.contains_key(&mount.source),
+        };
+        let questions = self
+            .ask_about_switches(&prepared.named, &mounts, &stored, starts_empty)
+            .await?;
+        prepared.warnings.extend(questions);
+        Ok(())
+    }
+
+    /// Checks the job of a job file or of a Pod. Returns the warnings of a dry run.
+    pub async fn of_job(&self, named: &NamedJob, job: &Value) -> Result<Vec<String>, CliError> {
+        let mounts = VolumeMount::all_of(job);
+        let read = AccessRequest {
+            verb: AccessVerb::Get,
+            group: JOBS_GROUP,
+            resource: "jobs",
+            namespace: &named.namespace,
+            name: &named.name,
+        };
+        // A user may apply Pods without any permission for jobs.
+        if mounts.is_empty() || !permissions::may(self.context, read).await {
+            return Ok(Vec::new());
+        }
+        let stored = StoredVolumes::read(self.context, named, false).await?;
+        self.ask_about_switches(named, &mounts, &stored, |_| true).await
+    }
+
+    /// Asks before a new volume that `starts_empty` takes the place of one with files. Returns the warnings of a dry run.
+    async fn ask_about_switches(
+        &self,
+        named: &NamedJob,
+        mounts: &[VolumeMount],
+        stored: &StoredVolumes,
+        starts_empty: impl Fn(&VolumeMount) -> bool,
+    ) -> Result<Vec<String>, CliError> {
+        // Measuring takes a while, so it is done only if it decides something.
+        if self.answers.switch_volumes || switches::describe(&named.name, mounts, stored, &starts_empty).is_empty() {
+            return Ok(Vec::new());
+        }
+        let measured = StoredVolumes::read(self.context, named, true).await?;
+        let found = switches::describe(&named.name, mounts, &measured, &starts_empty);
+        if !self.dry_run && !found.is_empty() {
+            confirm_by_flag(&found.join("; "), SWITCH_FLAG, false).await?;
+            return Ok(Vec::new());
+        }
+        Ok(found
+            .iter()
+            .map(|one| format!("{one}; this needs {SWITCH_FLAG}"))
+            .collect())
     }
 }
 
@@ -45,4 +128,14 @@ fn require_external(prepared: &PreparedJob, stored: &StoredVolumes) -> Result<()
         enumerated(&missing)
     );
     Err(CliError::invalid(message).hint(missing_volume_advice(namespace, first)))
+}
+
+/// Returns true if a folder is missing, or has only hidden files, such as those that keep it in a repository.
+fn lacks_files(folder: &Path) -> bool {
+    match folder.read_dir() {
+        Ok(entries) => entries
+            .flatten()
+            .all(|entry| entry.file_name().as_encoded_bytes().starts_with(b".")),
+        Err(error) => error.kind() == io::ErrorKind::NotFound,
+    }
 }
