@@ -100,6 +100,8 @@ impl PageSession {
             .current_dir(page)
             .env("PATH", path)
             .env("HOME", home)
+            // Keeps `deploy` and `apply` away from the machine's own volumes.
+            .env("REVOADA_ENGINE", "/bin/false")
             .env(MARK, base)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())

@@ -49,6 +49,7 @@ pub use build::{BuildSettings, ComposeBuild, take_builds};
 use copies::BinaryFiles;
 use fields::{ComposeField, ComposeReport};
 pub use files::{ComposeEntry, ComposeFiles, ComposeFolder};
+pub use project::group_name;
 pub use source::{ComposeSource, is_compose_file};
 pub use volumes::DeclaredVolume;
 

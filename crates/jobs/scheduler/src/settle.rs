@@ -90,7 +90,14 @@ impl WorkState {
         };
         trial.execute(WorkCommand::Register(registration), now_ns)?;
         trial.memory.written_max = u64::MAX;
-        Ok(trial.at_next_index(now_ns, |trial| trial.reconcile(&key, EvaluationCause::QUEUED)))
+        let mut plan = trial.at_next_index(now_ns, |trial| trial.reconcile(&key, EvaluationCause::QUEUED));
+        for one in trial.allocations_of_job(&key).filter(|one| one.is_live()) {
+            plan.nodes
+                .entry(one.group.clone())
+                .or_default()
+                .insert(one.index, one.node);
+        }
+        Ok(plan)
     }
 
     pub(crate) fn at_next_index<T>(&mut self, now_ns: u64, change: impl FnOnce(&mut Self) -> T) -> T {

@@ -245,6 +245,8 @@ fn plan_of(state: &WorkState, job: JobDocument, with_diff: bool, now_ns: u64) ->
     Ok(object! {
         Annotations: object! { DesiredTGUpdates: updates, PreemptedAllocs: Null },
         FailedTGAllocs: render::failed_groups(&plan.failed), JobModifyIndex: old.map_or(0, |old| old.indexes.create),
+        // Nomad itself has no such field.
+        Nodes: serde_json::json!(plan.nodes),
         CreatedEvals: Null, NextPeriodicLaunch: time_of(launch_ns.unwrap_or(0)),
         Diff: with_diff.then(|| revoada_jobspec::diff_jobs(old, &new, Some(&plan.updates))),
     })

@@ -55,7 +55,7 @@ pub fn name(input: ComposeInput<'_>, variables: &StringMap) -> Result<String, St
 }
 
 /// Returns the name of a service's group and task. A dot cannot be in the path of a variable.
-fn group_name(service: &str) -> String {
+pub fn group_name(service: &str) -> String {
     service.replace('.', "-")
 }
 

@@ -88,3 +88,18 @@ fn a_later_service_finds_the_volume_that_was_created_for_its_image() {
         assert!(VolumeSource::Image(of_image.image.clone()).is_recorded_as(&replica, record));
     }
 }
+
+#[test]
+fn a_plan_puts_a_service_beside_the_volume_that_was_created_for_it() {
+    let mounts =
+        ["first", "second"].map(|name| json!({"type": "volume", "source": name, "target": format!("/{name}")}));
+    let changes = json!({"Meta": {META_GROUP_NAMES: "true"}, "task": {"Config": {"mount": mounts}}});
+    for node in 1..=3 {
+        let mut bench = SchedulerBench::new(3);
+        bench.send(creation("first", node, None));
+        fill(&mut bench);
+        let job = registration(job_json("shop", 1, &changes)).job;
+        let plan = bench.state.plan(job, bench.now_ns).unwrap();
+        assert_eq!(plan.nodes["g"], BTreeMap::from([(0, WorkId(node))]));
+    }
+}

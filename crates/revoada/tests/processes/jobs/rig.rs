@@ -190,6 +190,8 @@ impl JobsRig {
             .args(arguments)
             .current_dir(self.cluster.path())
             .env("NO_PROXY", "*")
+            // Keeps `deploy` and `apply` away from the machine's own volumes.
+            .env("REVOADA_ENGINE", "/bin/false")
             .stdin(Stdio::null());
         command
     }

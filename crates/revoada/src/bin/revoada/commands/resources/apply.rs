@@ -89,6 +89,9 @@ pub struct ApplyArguments {
     pub variables: JobFileArguments,
     #[command(flatten)]
     pub volumes: VolumeAnswers,
+    /// Program that may have old volumes of a Compose project [default: docker, podman]
+    #[arg(long, value_name = "PROGRAM", env = "REVOADA_ENGINE")]
+    pub engine: Option<PathBuf>,
 }
 
 pub async fn run(context: &CommandContext, arguments: &ApplyArguments) -> CommandOutcome {

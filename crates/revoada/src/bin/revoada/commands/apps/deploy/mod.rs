@@ -43,6 +43,7 @@ Examples:
   revoada deploy -f compose.yaml -f production.yaml
   revoada deploy --yes --timeout 10m           for CI
   revoada deploy --dry-run           the scheduler's plan; builds nothing
+  revoada deploy --import-volumes    takes over the data of Docker Compose
 
 Without -f, it finds the files as `docker compose` does: by COMPOSE_FILE, or in
 this folder and those above it. Services with `build:` are built on this machine
@@ -64,7 +65,7 @@ pub struct DeployArguments {
     /// Builds nothing: a service runs its `image`, or else its last build
     #[arg(long)]
     no_build: bool,
-    /// Program that builds [default: docker if it answers, else podman]
+    /// Program that builds, and may have old volumes [default: docker, podman]
     #[arg(long, value_name = "PROGRAM", env = "REVOADA_ENGINE")]
     engine: Option<PathBuf>,
     /// Counts the rollout as failed if it takes longer, such as 5m
@@ -105,9 +106,10 @@ pub async fn run(context: &CommandContext, arguments: &DeployArguments) -> Comma
     };
     let builds = take_builds(&mut model, settings).map_err(|invalid| cannot_run(&document.described(), invalid))?;
     context.name_target()?;
-    let volumes = VolumeChecks {
+    let mut volumes = VolumeChecks {
         context,
         answers: arguments.volumes,
+        engine: arguments.engine.as_deref(),
         dry_run: *dry_run,
     };
     if !WorkRunners::of(context).await?.has_jobs() {
@@ -117,6 +119,8 @@ pub async fn run(context: &CommandContext, arguments: &DeployArguments) -> Comma
                 .unserved()
                 .hint("without --dry-run, `revoada deploy` offers to switch jobs on"));
         }
+        let first = document.prepare(&model, compose, namespace, &ComposeCluster::default())?;
+        Box::pin(volumes.of_first_project(first, &model)).await?;
         Box::pin(switch_on::offer(context, arguments.yes)).await?;
     }
     let cluster = compose_cluster::ask(context, &named).await?;

@@ -1,5 +1,7 @@
 //! The container engine of this machine, by its command: docker or podman.
 
+pub mod volumes;
+
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};

@@ -54,6 +54,8 @@ pub struct PreparedJob {
     pub warnings: Vec<String>,
     /// The volumes that have to exist before it runs.
     pub external_volumes: Vec<String>,
+    /// The project of this machine's engine whose volumes are imported first.
+    pub old_project: Option<super::volume_checks::OldProject>,
 }
 
 impl PreparedJob {
@@ -75,6 +77,7 @@ impl PreparedJob {
             submission: Value::Null,
             secrets: BTreeMap::new(),
             external_volumes: Vec::new(),
+            old_project: None,
             warnings: revoada_agent::refusals_of_nodes(&admitted.job),
         })
     }

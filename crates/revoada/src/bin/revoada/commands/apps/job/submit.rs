@@ -58,6 +58,9 @@ pub async fn submit(
         ))
         .await;
     }
+    if let Some(old) = prepared.old_project.as_ref().filter(|_| !dry_run) {
+        Box::pin(old.import(context, prepared, if_revision)).await?;
+    }
     let (answer, action) = match dry_run {
         true => plan(context, prepared, if_revision).await?,
         false => register(context, prepared, if_revision).await?,
@@ -163,7 +166,8 @@ pub fn warn_of_unplaced(named: &NamedJob, failed: &FailedPlacements) {
     }
 }
 
-async fn plan(
+/// Returns the effect that a submission would have.
+pub async fn plan(
     context: &CommandContext,
     prepared: &PreparedJob,
     if_revision: Option<u64>,

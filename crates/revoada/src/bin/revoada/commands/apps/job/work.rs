@@ -77,6 +77,7 @@ impl AppliedWork {
         let volumes = VolumeChecks {
             context,
             answers: arguments.volumes,
+            engine: arguments.engine.as_deref(),
             dry_run: arguments.dry_run,
         };
         for pod in resources

@@ -4,6 +4,8 @@
 //! container engine of this machine. Everything is asked or refused here, before anything is built or changed.
 
 mod mounts;
+mod old_project;
+mod old_volumes;
 mod stored;
 mod switches;
 #[cfg(test)]
@@ -20,19 +22,42 @@ use revoada_scheduler::missing_volume_advice;
 use serde_json::Value;
 
 use self::mounts::VolumeMount;
+pub use self::old_project::OldProject;
 use self::stored::StoredVolumes;
 use super::api::NamedJob;
 use super::input::PreparedJob;
 use crate::commands::access::permissions;
-use crate::confirm::confirm_by_flag;
+use crate::confirm::{Choice, choose, confirm_by_flag};
 use crate::connect::CommandContext;
 use crate::failure::CliError;
 
 const SWITCH_FLAG: &str = "--switch-volumes";
 
+/// The answers to the question about this machine's volumes; true stands for their import.
+const OLD_DATA: [Choice<bool>; 2] = [
+    Choice {
+        word: "import",
+        flag: "--import-volumes",
+        effect: "copy them into the cluster",
+        value: true,
+    },
+    Choice {
+        word: "empty",
+        flag: "--empty-volumes",
+        effect: "start without their data",
+        value: false,
+    },
+];
+
 /// The flags that answer the questions about volumes in advance.
 #[derive(Debug, Clone, Copy, Args)]
 pub struct VolumeAnswers {
+    /// Copies the project's volumes from this machine's engine, if the cluster lacks them
+    #[arg(long, conflicts_with = "empty_volumes")]
+    import_volumes: bool,
+    /// Starts without the project's volumes in this machine's engine
+    #[arg(long)]
+    empty_volumes: bool,
     /// Lets a new, empty volume take the place of one that holds files
     #[arg(long)]
     switch_volumes: bool,
@@ -42,6 +67,8 @@ pub struct VolumeAnswers {
 pub struct VolumeChecks<'a> {
     pub context: &'a CommandContext,
     pub answers: VolumeAnswers,
+    /// The only engine of this machine that is searched; by default, docker and podman are.
+    pub engine: Option<&'a Path>,
     pub dry_run: bool,
 }
 
@@ -54,22 +81,35 @@ impl VolumeChecks<'_> {
         folder: &Path,
     ) -> Result<(), CliError> {
         let stored = StoredVolumes::read(self.context, &prepared.named, false).await?;
+        Box::pin(self.provide_volumes(prepared, model, &stored)).await?;
+
         let (mounts, declared) = (VolumeMount::all_of(&prepared.job), model.declared_volumes());
-        let external = declared.iter().filter(|volume| volume.is_external);
-        let mounted = external.filter(|volume| mounts.iter().any(|mount| mount.source == volume.name));
-        prepared.external_volumes = mounted.map(|volume| volume.name.clone()).collect();
-        require_external(prepared, &stored)?;
         // Any other volume stands for a relative path, and starts with its files.
         let mut empty_folders = model.folder_volumes();
         empty_folders.retain(|_, source| lacks_files(&folder.join(*source)));
         let starts_empty = |mount: &VolumeMount| match declared.iter().any(|volume| volume.name == mount.source) {
-            true => true,
+            true => !prepared
+                .old_project
+                .as_ref()
+                .is_some_and(|old| old.has_namesake_of(&mount.source)),
             false => mount.is_per_replica() || empty_folders.contains_key(&mount.source),
         };
         let questions = self
             .ask_about_switches(&prepared.named, &mounts, &stored, starts_empty)
             .await?;
         prepared.warnings.extend(questions);
+        Ok(())
+    }
+
+    /// Checks a project before jobs are switched on in its cluster, and remembers the answers.
+    pub async fn of_first_project(&mut self, mut prepared: PreparedJob, model: &ComposeModel) -> Result<(), CliError> {
+        let nothing = StoredVolumes {
+            is_listed: true,
+            ..StoredVolumes::default()
+        };
+        Box::pin(self.provide_volumes(&mut prepared, model, &nothing)).await?;
+        self.answers.import_volumes = prepared.old_project.is_some();
+        self.answers.empty_volumes = prepared.old_project.is_none();
         Ok(())
     }
 
@@ -89,6 +129,52 @@ impl VolumeChecks<'_> {
         }
         let stored = StoredVolumes::read(self.context, named, false).await?;
         self.ask_about_switches(named, &mounts, &stored, |_| true).await
+    }
+
+    /// Decides about the volumes that the cluster lacks: they are imported, refused, or new.
+    async fn provide_volumes(
+        &self,
+        prepared: &mut PreparedJob,
+        model: &ComposeModel,
+        stored: &StoredVolumes,
+    ) -> Result<(), CliError> {
+        let (mounts, declared) = (VolumeMount::all_of(&prepared.job), model.declared_volumes());
+        let external = declared.iter().filter(|volume| volume.is_external);
+        let mounted = external.filter(|volume| mounts.iter().any(|mount| mount.source == volume.name));
+        prepared.external_volumes = mounted.map(|volume| volume.name.clone()).collect();
+        if !self.answers.empty_volumes {
+            prepared.old_project =
+                OldProject::find(self.context, self.engine, &prepared.job, &declared, stored).await?;
+        }
+        // No question comes before a refusal that no answer avoids.
+        require_external(prepared, stored)?;
+        self.ask_about_old_project(prepared).await?;
+        require_external(prepared, stored)
+    }
+
+    /// Keeps the old project in the job only if its volumes are to be imported.
+    async fn ask_about_old_project(&self, prepared: &mut PreparedJob) -> Result<(), CliError> {
+        let Some(old) = &prepared.old_project else {
+            return Ok(());
+        };
+        let given = self.answers.import_volumes.then_some(true);
+        if self.dry_run {
+            prepared.warnings.push(match given {
+                Some(_) => format!("{}; they would be imported", old.situation()),
+                None => format!("{}; this needs --import-volumes or --empty-volumes", old.situation()),
+            });
+            if let Err(obstacle) = old.require_importable().await {
+                let reason = obstacle.failure.message;
+                prepared
+                    .warnings
+                    .push(format!("an import would be refused now: {reason}"));
+            }
+        } else if choose(&old.situation(), &OLD_DATA, given).await? {
+            old.require_importable().await?;
+        } else {
+            prepared.old_project = None;
+        }
+        Ok(())
     }
 
     /// Asks before a new volume that `starts_empty` takes the place of one with files. Returns the warnings of a dry run.
@@ -118,8 +204,9 @@ impl VolumeChecks<'_> {
 
 /// Refuses a job whose external volumes neither exist nor will be imported. For a user who may not list them, the leader does.
 fn require_external(prepared: &PreparedJob, stored: &StoredVolumes) -> Result<(), CliError> {
+    let is_imported = |name: &str| prepared.old_project.as_ref().is_some_and(|old| old.provides(name));
     let mut missing = prepared.external_volumes.clone();
-    missing.retain(|name| stored.is_listed && !stored.has(name));
+    missing.retain(|name| stored.is_listed && !stored.has(name) && !is_imported(name));
     let (Some(first), namespace) = (missing.first(), &prepared.named.namespace) else {
         return Ok(());
     };

@@ -1,9 +1,15 @@
 //! The decisions about the volumes of a job.
 
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use revoada_jobspec::compose::DeclaredVolume;
 use revoada_scheduler::{VolumeSummary, VolumeUser};
 use serde_json::json;
 
+use super::old_volumes::EngineContents;
 use super::*;
+use crate::commands::apps::image::engine::volumes::LocalContainer;
 
 /// Returns the job `shop`, whose service `db` has these mounts of volumes, each as `SOURCE:TARGET`.
 fn shop(count: u32, mounts: &[&str]) -> Value {
@@ -75,4 +81,77 @@ fn a_folder_without_visible_files_fills_no_volume() {
     assert!(lacks_files(folder.path()) && lacks_files(&folder.path().join("missing")));
     std::fs::write(folder.path().join("photo"), "").unwrap();
     assert!(!lacks_files(folder.path()) && !lacks_files(&folder.path().join("photo")));
+}
+
+/// Returns a container of the service `db`, with volumes by their paths.
+fn container(number: &str, one_off: &str, volumes: &[(&str, &str)]) -> LocalContainer {
+    LocalContainer {
+        name: format!("db-{number}"),
+        is_stopped: true,
+        labels: json!({
+            "com.docker.compose.service": "db", "com.docker.compose.container-number": number,
+            "com.docker.compose.oneoff": one_off,
+        }),
+        volumes: volumes
+            .iter()
+            .map(|(path, name)| (PathBuf::from(*path), (*name).to_owned()))
+            .collect(),
+    }
+}
+
+#[test]
+fn old_volumes_are_found_by_their_names_or_by_their_containers_unless_the_cluster_has_them() {
+    let random = "a".repeat(64);
+    let random = random.as_str();
+    let first = [
+        ("/own", "own-of-2"),
+        ("/named", random),
+        ("/folder", random),
+        ("/state", random),
+        ("/unused", "other"),
+    ];
+    let engine = EngineContents {
+        volumes: BTreeSet::from(["rows", "present", "of_folder"].map(str::to_owned)),
+        containers: vec![
+            container("10", "False", &[("/own", "own-of-10")]),
+            container("1", "True", &[("/own", "own-of-run")]),
+            container("2", "False", &first),
+        ],
+    };
+    let own = "own_${NOMAD_ALLOC_INDEX}:/own";
+    let mounts = [
+        "rows:/a",
+        "rows:/b",
+        "present:/c",
+        "new:/d",
+        "named:/named",
+        "of_folder:/folder",
+        own,
+    ];
+    let declared = ["rows", "present", "new", "named"].map(|name| DeclaredVolume {
+        name: name.to_owned(),
+        is_external: false,
+    });
+    let stored = StoredVolumes {
+        volumes: vec![volume("present", None)],
+        ..StoredVolumes::default()
+    };
+    let mut job = shop(2, &mounts);
+    let mut found = engine.wanted_by(&job, &declared, &stored);
+    let of_image = found.pop().unwrap();
+    assert_eq!(of_image.described, "/state of db-2");
+    assert!(of_image.name.starts_with("shop_db_state_") && of_image.of_image.is_some());
+    let names = Vec::from_iter(found.iter().map(|one| (one.name.as_str(), one.engine_name.as_str())));
+    assert_eq!(
+        names,
+        [
+            ("rows", "rows"),
+            ("named", random),
+            ("own_0", "own-of-2"),
+            ("own_1", "own-of-10")
+        ]
+    );
+
+    revoada_scheduler::MetaEntry::DiscardsImageVolumes.write_to(&mut job["TaskGroups"][0]);
+    assert_eq!(engine.wanted_by(&job, &declared, &stored).len(), names.len());
 }

@@ -1,0 +1,152 @@
+//! The project as Docker Compose has run it on this machine, and the import of its volumes.
+//!
+//! The engine's volumes are only read. Each becomes a new volume on the node that the scheduler's plan has for its service, so
+//! constraints hold, and volumes that belong together arrive on one node. An interrupted command continues with the next one.
+
+use std::path::Path;
+
+use revoada_core::text::{byte_size, enumerated};
+use revoada_jobspec::compose::DeclaredVolume;
+use serde_json::Value;
+
+use super::mounts::text;
+use super::old_volumes::{EngineContents, OldVolume};
+use super::stored::StoredVolumes;
+use crate::commands::apps::image::engine::LocalEngine;
+use crate::commands::apps::image::engine::volumes::VolumeArchive;
+use crate::commands::apps::job::input::PreparedJob;
+use crate::commands::apps::job::rollout::progress;
+use crate::commands::apps::job::submit;
+use crate::commands::apps::volume::{NamedVolume, create};
+use crate::connect::CommandContext;
+use crate::failure::CliError;
+use crate::output::printable;
+
+/// A project in an engine of this machine.
+pub struct OldProject {
+    engine: LocalEngine,
+    name: String,
+    /// Its volumes that the cluster lacks; at least one.
+    volumes: Vec<OldVolume>,
+}
+
+/// Returns the filter for the containers of a project.
+fn of_project(name: &str) -> String {
+    format!("label=com.docker.compose.project={name}")
+}
+
+impl OldProject {
+    /// Returns the project of a job in the first engine that has volumes for it which the cluster lacks.
+    pub(super) async fn find(
+        context: &CommandContext,
+        chosen: Option<&Path>,
+        job: &Value,
+        declared: &[DeclaredVolume],
+        stored: &StoredVolumes,
+    ) -> Result<Option<Self>, CliError> {
+        let (name, answering) = (text(&job["ID"]).to_owned(), LocalEngine::all_that_answer(chosen).await);
+        let skippable = |error: CliError| error.hint("try again, or pass --empty-volumes to start without them");
+        for engine in answering.engines {
+            let contents = EngineContents {
+                volumes: engine.volume_names().await.map_err(skippable)?,
+                containers: engine.containers(&of_project(&name)).await.map_err(skippable)?,
+            };
+            let volumes = contents.wanted_by(job, declared, stored);
+            if !volumes.is_empty() {
+                return Ok(Some(Self { engine, name, volumes }));
+            }
+        }
+        for denial in answering.denials.iter().filter(|_| stored.mounts.is_none()) {
+            context.out.warn(&printable(&format!(
+                "cannot look for volumes of {name} on this machine, for which you may need sudo: {denial}"
+            )));
+        }
+        Ok(None)
+    }
+
+    /// Returns true if its import creates a volume of this name.
+    pub(super) fn provides(&self, name: &str) -> bool {
+        self.volumes.iter().any(|volume| volume.name == name)
+    }
+
+    /// Returns true if it does so from the engine's volume of the same name, which the file surely means.
+    pub(super) fn has_namesake_of(&self, name: &str) -> bool {
+        self.volumes
+            .iter()
+            .any(|volume| volume.name == name && volume.engine_name == name)
+    }
+
+    /// Describes it for a question.
+    pub(super) fn situation(&self) -> String {
+        let described = Vec::from_iter(self.volumes.iter().map(|volume| volume.described.clone()));
+        format!(
+            "{} on this machine has volumes of this project that the cluster lacks: {}",
+            self.engine.name(),
+            enumerated(&described)
+        )
+    }
+
+    /// Refuses while a container of the project runs, or if one of the volumes cannot be copied.
+    pub(super) async fn require_importable(&self) -> Result<(), CliError> {
+        self.require_stopped(&of_project(&self.name)).await?;
+        for OldVolume { engine_name, .. } in &self.volumes {
+            self.require_stopped(&format!("volume={engine_name}")).await?;
+            self.engine.volume_folder(engine_name).await?;
+        }
+        Ok(())
+    }
+
+    async fn require_stopped(&self, filter: &str) -> Result<(), CliError> {
+        let containers = self.engine.containers(filter).await?;
+        let Some(running) = containers.iter().find(|container| !container.is_stopped) else {
+            return Ok(());
+        };
+        let error = CliError::invalid(format!("the old container {} still runs", running.name));
+        Err(error.hint(
+            "stop it first: `docker compose stop` keeps the anonymous volumes of a project, and `down` loses them",
+        ))
+    }
+
+    /// Copies its volumes into the cluster, before `prepared` is submitted.
+    pub async fn import(
+        &self,
+        context: &CommandContext,
+        prepared: &PreparedJob,
+        if_revision: Option<u64>,
+    ) -> Result<(), CliError> {
+        let namespace = &prepared.named.namespace;
+        create::provide_namespace(context, namespace).await?;
+        for (done, old) in self.volumes.iter().enumerate() {
+            // It also refuses a job that the leader would refuse.
+            let (plan, _) = submit::plan(context, prepared, if_revision).await?;
+            let node = plan
+                .nodes
+                .get(&old.group)
+                .and_then(|nodes| nodes.get(&old.index.to_string()));
+            let volume = NamedVolume {
+                name: old.name.clone(),
+                namespace: namespace.clone(),
+                node: node.cloned(),
+            };
+            if let Err(mut error) = self.copy(context, old, &volume).await {
+                let total = self.volumes.len();
+                let state = format!("{done} of {total} volumes are imported, and the job was not submitted");
+                error.failure.causes.push(state);
+                return Err(error);
+            }
+        }
+        Ok(())
+    }
+
+    async fn copy(&self, context: &CommandContext, old: &OldVolume, volume: &NamedVolume) -> Result<(), CliError> {
+        // Builds and other volumes may have taken a long time since the first check.
+        self.require_stopped(&format!("volume={}", old.engine_name)).await?;
+        let folder = self.engine.volume_folder(&old.engine_name).await?;
+        let archive =
+            VolumeArchive::start(&self.engine, &folder).map_err(|error| CliError::unreadable(&folder, &error))?;
+        let created = create::from_archive(context, volume, old.of_image.as_ref(), Box::new(archive), &folder).await?;
+        let (node, size) = (&created.target.node_name, byte_size(created.filled.bytes));
+        progress(context, &format!("{}: imported to {node}, {size}", old.described));
+        Ok(())
+    }
+}
