@@ -37,6 +37,8 @@ impl VolumeMeter {
     pub async fn measure(self: &Arc<Self>, folders: BTreeMap<String, PathBuf>) -> VolumeSizes {
         self.known.lock().retain(|name, _| folders.contains_key(name));
         if let Ok(running) = Arc::clone(&self.running).try_lock_owned() {
+            // Callers rely on the size 0, and the volume may have got files since.
+            self.known.lock().retain(|_, bytes| *bytes > 0);
             let meter = Arc::clone(self);
             // A runtime would wait for a blocking task when the node exits.
             drop(std::thread::Builder::new().spawn(move || {

@@ -17,7 +17,7 @@ pub fn describe(
 ) -> Vec<String> {
     let mut found = Vec::new();
     for mount in mounts.iter().filter(|mount| starts_empty(mount)) {
-        let mut held = Vec::new();
+        let mut held: Vec<String> = Vec::new();
         for volume in replaced_by(job, mount, mounts, stored) {
             if holds_files(volume) && !held.contains(&volume.name) {
                 held.push(volume.name.clone());
