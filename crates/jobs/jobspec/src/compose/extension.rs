@@ -53,7 +53,7 @@ pub fn refuse_unused(top: &ComposeSection<'_>, project: &str, groups: &[Value]) 
     if own.is_set() && !places.any(|(_, member)| member[EXTENSION] == *own.value) {
         refuse_unread(&top.field, EXTENSION);
     }
-    let mut mirrored = BTreeSet::new();
+    let mut mirrored = BTreeSet::<String>::new();
     for group in groups {
         if let Some(Ok(mirrors)) = GroupFields::of_json(group).mirrors {
             mirrored.extend(mirrors.into_keys());

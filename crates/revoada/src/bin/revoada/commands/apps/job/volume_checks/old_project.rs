@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use revoada_core::text::{byte_size, enumerated};
+use revoada_core::text::enumerated;
 use revoada_jobspec::compose::DeclaredVolume;
 use serde_json::Value;
 
@@ -145,8 +145,8 @@ impl OldProject {
         let archive =
             VolumeArchive::start(&self.engine, &folder).map_err(|error| CliError::unreadable(&folder, &error))?;
         let created = create::from_archive(context, volume, old.of_image.as_ref(), Box::new(archive), &folder).await?;
-        let (node, size) = (&created.target.node_name, byte_size(created.filled.bytes));
-        progress(context, &format!("{}: imported to {node}, {size}", old.described));
+        let node = &created.target.node_name;
+        progress(context, &format!("{}: imported to {node}", old.described));
         Ok(())
     }
 }

@@ -42,7 +42,7 @@ pub struct EngineContents {
 impl EngineContents {
     /// Returns the volumes for which the job has a place, and that the cluster does not have.
     pub fn wanted_by(&self, job: &Value, declared: &[DeclaredVolume], stored: &StoredVolumes) -> Vec<OldVolume> {
-        let mut found = Vec::new();
+        let mut found: Vec<OldVolume> = Vec::new();
         for mount in VolumeMount::all_of(job) {
             found.extend(self.of_mount(&mount, declared.iter().any(|volume| volume.name == mount.source)));
         }
