@@ -88,12 +88,14 @@ impl OldProject {
 
     /// Refuses while a container of the project runs, or if one of the volumes cannot be copied.
     pub(super) async fn require_importable(&self) -> Result<(), CliError> {
-        self.require_stopped(&of_project(&self.name)).await?;
+        // Nobody should stop an application before learning that its volumes cannot be read.
         for OldVolume { engine_name, .. } in &self.volumes {
-            self.require_stopped(&format!("volume={engine_name}")).await?;
             self.engine.volume_folder(engine_name).await?;
         }
-        Ok(())
+        for OldVolume { engine_name, .. } in &self.volumes {
+            self.require_stopped(&format!("volume={engine_name}")).await?;
+        }
+        self.require_stopped(&of_project(&self.name)).await
     }
 
     async fn require_stopped(&self, filter: &str) -> Result<(), CliError> {
