@@ -49,6 +49,7 @@ pub use meta::{
     GroupFields, JobFields, JobOrigin, Meta, MetaEntry, MetaFields, RecordedImage, RestartedExits, StartCondition,
     StartDependency, TaskFields,
 };
+pub use mirrors::capacity::VolumeFootprint;
 pub use mirrors::options::*;
 pub use mirrors::records::*;
 pub use mirrors::summary::*;

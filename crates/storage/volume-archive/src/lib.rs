@@ -10,6 +10,7 @@
 mod digest;
 mod entry;
 mod error;
+mod footprint;
 mod frames;
 mod pack;
 mod reader;
@@ -22,6 +23,7 @@ mod writer;
 
 pub use entry::ArchiveSummary;
 pub use error::{ArchiveError, ArchiveFailure};
+pub use footprint::{FilesFootprint, measure};
 pub use frames::FrameReader;
 pub use pack::FileChanges;
 pub use survey::{count_changed, finish_restore, mark_changed};

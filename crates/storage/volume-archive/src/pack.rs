@@ -77,7 +77,7 @@ fn path_of(handle: &OwnedFd) -> String {
 }
 
 /// Opens a regular file or a folder for reading. Only its owner and root can keep its time of access.
-fn reopen(handle: &OwnedFd) -> Result<OwnedFd, Errno> {
+pub(crate) fn reopen(handle: &OwnedFd) -> Result<OwnedFd, Errno> {
     let open = |flags| fs::open(path_of(handle), flags | OFlags::CLOEXEC, Mode::empty());
     open(OFlags::RDONLY | OFlags::NOATIME).or_else(|_| open(OFlags::RDONLY))
 }
@@ -88,7 +88,7 @@ fn is_unchanged(before: &Stat, after: &Stat) -> bool {
 }
 
 /// Returns the parts of a file that are not holes, in whole pages.
-fn data_extents(file: &File, size: u64) -> Result<Vec<Range<u64>>, Errno> {
+pub(crate) fn data_extents(file: &File, size: u64) -> Result<Vec<Range<u64>>, Errno> {
     let (mut extents, mut end, page) = (Vec::new(), 0, PAGE_BYTES as u64);
     while end < size {
         let data = match fs::seek(file, SeekFrom::Data(end)) {

@@ -18,7 +18,7 @@ const FOLDER: OFlags = OFlags::DIRECTORY.union(OFlags::CLOEXEC);
 type Visitor<'a> = &'a mut dyn FnMut(BorrowedFd<'_>, &CStr, &Stat) -> Result<(), Errno>;
 
 /// Visits everything below a folder, without following links. Names that vanish meanwhile are left out.
-fn walk(folder: OwnedFd, path: &[u8], depth: usize, visit: Visitor<'_>) -> Result<(), ArchiveError> {
+pub(crate) fn walk(folder: OwnedFd, path: &[u8], depth: usize, visit: Visitor<'_>) -> Result<(), ArchiveError> {
     let unreadable = failed::<Errno>("list", path);
     if depth >= DEPTH_MAX {
         let reason = std::io::Error::other(format!("it is below {DEPTH_MAX} folders"));
@@ -47,7 +47,7 @@ fn walk(folder: OwnedFd, path: &[u8], depth: usize, visit: Visitor<'_>) -> Resul
     Ok(())
 }
 
-fn open_root(root: &Path) -> Result<OwnedFd, ArchiveError> {
+pub(crate) fn open_root(root: &Path) -> Result<OwnedFd, ArchiveError> {
     fs::open(root, FOLDER, Mode::empty()).map_err(failed("open", b""))
 }
 

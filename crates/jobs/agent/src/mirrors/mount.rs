@@ -26,9 +26,7 @@ const RELEASE_PAUSE: Duration = Duration::from_millis(500);
 enum MountFailure {
     #[error("cannot mount the volume")]
     Mount(#[source] revoada_mirror_engine::EngineError),
-    #[error(
-        "cannot copy the files of the ordinary volume, which is unchanged: {0}; if they do not fit, run `revoada volume grow`"
-    )]
+    #[error("cannot copy the files into the mirrored volume: {0}; if they do not fit, give it a larger size")]
     Fill(io::Error),
 }
 

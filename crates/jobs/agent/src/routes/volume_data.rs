@@ -14,8 +14,10 @@ use hyper::Method;
 use revoada_core::error::ErrorChain;
 use revoada_net::backoff::Backoff;
 use revoada_net::http_body::read_within;
-use revoada_scheduler::{ENGINE_VOLUME_PREFIX, FOLDER_ENGINE, FilledVolume, StandbyGroup, copy_of_engine_name};
-use revoada_volume_archive::{ArchiveFailure, ArchiveSummary};
+use revoada_scheduler::{
+    ENGINE_VOLUME_PREFIX, FOLDER_ENGINE, FilledVolume, StandbyGroup, VolumeFootprint, copy_of_engine_name,
+};
+use revoada_volume_archive::{ArchiveFailure, ArchiveSummary, FilesFootprint};
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
@@ -28,7 +30,7 @@ use crate::allocation::AgentShared;
 use crate::containers::engine::EngineClient;
 use crate::driver::CommandLine;
 use crate::subprocess::{OutputPipe, SessionLeader};
-use crate::volume_program::{IMPORT, RECEIVE, SEND, SEND_CHANGING};
+use crate::volume_program::{IMPORT, MEASURE, RECEIVE, SEND, SEND_CHANGING};
 use crate::{NodeAgent, backup};
 
 /// The size of one read from the program.
@@ -150,6 +152,15 @@ impl VolumeProgram {
         Ok((self.output.read_buf(&mut chunk).await? > 0).then(|| chunk.freeze()))
     }
 
+    /// Waits for the result that the program writes in JSON.
+    async fn result<T: DeserializeOwned>(mut self) -> Result<T, ClientRefusal> {
+        let output = read_rest(&mut self.output).await;
+        let Ok(result) = serde_json::from_slice::<Result<T, ArchiveFailure>>(&output) else {
+            return Err(self.crash().await);
+        };
+        result.map_err(|failure| ClientRefusal::invalid(failure.message))
+    }
+
     /// Returns the refusal for a program that has ended without a result.
     async fn crash(mut self) -> ClientRefusal {
         let errors = read_rest(&mut self.errors).await;
@@ -231,7 +242,7 @@ impl EngineVolume<'_> {
     async fn fill(&self, mode: &str, body: Body) -> ClientAnswer {
         self.create().await?;
         let (mut input, its_input) = socket_pair().map_err(failed)?;
-        let mut program = self.start(mode, its_input).await?;
+        let program = self.start(mode, its_input).await?;
         let feed = async move {
             let mut chunks = body.into_data_stream();
             while let Some(chunk) = chunks.next().await {
@@ -243,16 +254,22 @@ impl EngineVolume<'_> {
             Ok::<_, axum::Error>(())
         };
         feed.await.map_err(failed)?;
-        let result =
-            serde_json::from_slice::<Result<ArchiveSummary, ArchiveFailure>>(&read_rest(&mut program.output).await);
-        let Ok(result) = result else {
-            return Err(program.crash().await);
-        };
-        let summary = result.map_err(|failure| ClientRefusal::invalid(failure.message))?;
+        let summary: ArchiveSummary = program.result().await?;
         if mode == IMPORT && summary.files == 0 {
             self.leave_owner_open().await?;
         }
-        self.filled(&summary)
+        // A move replaces no mirrored volume.
+        let footprint = match mode {
+            RECEIVE => None,
+            _ => self.measure().await.ok(),
+        };
+        self.filled(&summary, footprint)
+    }
+
+    async fn measure(&self) -> Result<VolumeFootprint, ClientRefusal> {
+        let program = self.start(MEASURE, Stdio::null()).await?;
+        let FilesFootprint { inodes, blocks } = program.result::<FilesFootprint>().await?;
+        Ok(VolumeFootprint { inodes, blocks })
     }
 
     /// Lets the first container of an empty volume set its owner, as for any new volume. Docker does that by itself.
@@ -268,11 +285,12 @@ impl EngineVolume<'_> {
     async fn restore(&self, body: Body) -> ClientAnswer {
         let order = read_order(body).await?;
         self.create().await?;
-        let restored = backup::restore(self.agent, self.name, order).await;
-        self.filled(&restored.map_err(failed)?)
+        let restored = backup::restore(self.agent, self.name, order).await.map_err(failed)?;
+        let footprint = self.measure().await.ok();
+        self.filled(&restored, footprint)
     }
 
-    fn filled(&self, summary: &ArchiveSummary) -> ClientAnswer {
+    fn filled(&self, summary: &ArchiveSummary, footprint: Option<VolumeFootprint>) -> ClientAnswer {
         let filled = FilledVolume {
             engine: self
                 .engine
@@ -282,6 +300,7 @@ impl EngineVolume<'_> {
             files: summary.files,
             bytes: summary.bytes,
             left_out: summary.left_out,
+            footprint,
         };
         Ok(typed_answer(JSON, serde_json::to_vec(&filled).map_err(failed)?.into()))
     }

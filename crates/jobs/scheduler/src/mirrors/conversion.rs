@@ -3,22 +3,25 @@
 //! The ordinary volume gets another name at once, and is only read from then on. It is deleted when all copies have its files.
 //! Until the first copy has them, it returns if no job asks for the mirror any more.
 
-use revoada_core::text::byte_size;
-
-use super::copies::{trial_obstacle, unfit_reason};
 use crate::volumes::data_claims::NAMED_VOLUME;
 use crate::{
     DataClaim, MirrorOptions, MirrorRecord, MirroredVolume, NamespacedName, VolumeConversion, VolumeId, VolumeKey,
     VolumeRecord, VolumeStatus, WorkId, WorkState,
 };
 
-/// The part of a volume's size that files can use, in percent. ext4 needs the rest.
-const USABLE_PERCENT: u64 = 90;
-
-fn key_aside(key: &VolumeKey, id: VolumeId) -> VolumeKey {
+pub(super) fn key_aside(key: &VolumeKey, id: VolumeId) -> VolumeKey {
     VolumeKey {
         name: format!("{}.unmirrored-{:08x}", key.name, id.0 >> 32),
         ..key.clone()
+    }
+}
+
+impl MirroredVolume {
+    /// Returns the reason why it does not get the files of the ordinary volume. A first failed mount is none.
+    pub(super) fn fill_failure(&self) -> Option<&String> {
+        let writer = self.writer().filter(|_| self.awaits_files())?;
+        let is_final = writer.is_broken || writer.is_mounted != Some(false);
+        self.mount_failure.as_ref().filter(|_| is_final)
     }
 }
 
@@ -153,44 +156,5 @@ impl WorkState {
     pub(crate) fn is_being_converted(&self, key: &VolumeKey) -> bool {
         let mut conversions = self.live_mirrors().filter_map(|mirror| mirror.conversion.as_ref());
         conversions.any(|one| !one.is_filled && one.original == *key)
-    }
-
-    /// Returns the reason why imported files cannot replace those of a volume.
-    pub(crate) fn import_problem(&self, volume: &NamespacedName, bytes: u64) -> Option<String> {
-        let mirror = self.mirror_named(&volume.namespace, &volume.name)?;
-        let size_bytes = mirror.record.wanted_size_bytes;
-        (bytes > size_bytes / 100 * USABLE_PERCENT).then(|| {
-            format!(
-                "the files have {}, which does not fit into the mirrored volume of {}; first run: revoada volume grow {} \
-                 --size SIZE",
-                byte_size(bytes),
-                byte_size(size_bytes),
-                mirror.as_arguments()
-            )
-        })
-    }
-
-    /// Replaces a mirrored volume by a new one with the files that an import has put into an ordinary volume on `node`.
-    ///
-    /// Unless a job `is_running` with it, the volume stays ordinary until its next placement. A restore of the cluster fills
-    /// all volumes first, and then expects each one where it has put it.
-    pub(crate) fn mirror_again(&mut self, old: &MirroredVolume, node: WorkId, is_running: bool) {
-        let mut replaced = old.clone();
-        Self::begin_deletion(&mut replaced);
-        self.put(replaced);
-        let obstacle = self
-            .member_node(node)
-            .map(|node| unfit_reason(node).or_else(|| trial_obstacle(node)));
-        if is_running && obstacle == Some(None) {
-            let grown = MirrorOptions {
-                size_bytes: old.record.wanted_size_bytes,
-                ..old.options
-            };
-            let new = MirroredVolume {
-                options: old.options,
-                ..self.new_mirror(old.volume.clone(), grown, node)
-            };
-            self.write_mirror(new);
-        }
     }
 }

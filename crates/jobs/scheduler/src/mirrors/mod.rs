@@ -9,6 +9,7 @@
 
 mod admission;
 mod bindings;
+pub(crate) mod capacity;
 mod commands;
 mod conversion;
 mod copies;
@@ -18,6 +19,7 @@ mod placement;
 pub(crate) mod records;
 mod recovery;
 mod relocation;
+mod replacement;
 mod reports;
 pub(crate) mod summary;
 mod views;
@@ -188,13 +190,14 @@ impl WorkState {
 
     /// Returns the number of mirrored volumes that have fewer copies in sync than they should.
     pub fn degraded_mirrors(&self) -> u32 {
-        self.live_mirrors().filter(|mirror| self.is_degraded(mirror)).count() as u32
+        let degraded = self.live_mirrors().filter(|mirror| self.is_degraded(mirror));
+        degraded.filter(|mirror| !self.is_successor(mirror)).count() as u32
     }
 
     /// Returns the number of mirrored volumes that their writers cannot mount.
     pub fn unmountable_mirrors(&self) -> u32 {
         let failing = self.live_mirrors().filter(|mirror| mirror.mount_failure.is_some());
-        failing.count() as u32
+        failing.filter(|mirror| !self.is_successor(mirror)).count() as u32
     }
 
     /// Returns true once a time span has passed, and otherwise has the volumes compared again then.
@@ -227,6 +230,7 @@ impl WorkState {
         self.memory.mirrors.due_ns = None;
         self.record_found_mirrors();
         self.advance_holders();
+        self.advance_replacements();
         for id in Vec::from_iter(self.all::<MirroredVolume>().map(|mirror| mirror.record.id)) {
             for _ in 0..ROUNDS_MAX {
                 let mirror = self.get::<MirroredVolume>(&id).map(|mirror| (**mirror).clone());
@@ -249,7 +253,9 @@ impl WorkState {
         if mirror.record.recovering {
             self.try_to_finish_recovery(&mut mirror);
         }
-        self.advance_conversion(&mut mirror);
+        if !self.is_successor(&mirror) {
+            self.advance_conversion(&mut mirror);
+        }
         if !mirror.is_deleting {
             self.set_namesakes_aside(&mirror.volume, mirror.record.id);
             self.advance_copies(&mut mirror);

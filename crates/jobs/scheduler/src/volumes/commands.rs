@@ -321,6 +321,7 @@ impl WorkState {
             )));
         }
         self.refuse_if_mounted(&volume)?;
+        self.refuse_if_incoming(key)?;
         if self.is_being_converted(key) {
             return Err(WorkRefused::Conflict(format!(
                 "the volume {:?} is being copied into a mirrored volume, and is deleted afterwards",

@@ -27,7 +27,7 @@ pub struct VolumeTransfer {
     pub phase: TransferPhase,
     /// The reason of its failure.
     pub failure: String,
-    /// The contents of the new volume, once it is done.
+    /// The contents of the new volume, once it is filled.
     pub filled: FilledVolume,
     /// The copies that are no longer valid, until their nodes have deleted them.
     pub obsolete: Vec<EngineCopy>,
@@ -54,7 +54,7 @@ pub struct EngineCopy {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TransferPhase {
-    /// The volume's users are being stopped.
+    /// The volume's users are being stopped. For a mirrored volume, that comes after `Copying`.
     #[default]
     Stopping,
     /// The target is being filled.
@@ -77,6 +77,9 @@ pub struct FilledVolume {
     pub bytes: u64,
     /// Number of device files and sockets that were left out.
     pub left_out: u64,
+    /// The room that they need in a mirrored volume, if the node has counted that. It is not stored.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub footprint: Option<crate::VolumeFootprint>,
 }
 
 /// A transfer in the API.
@@ -90,7 +93,7 @@ pub struct TransferProgress {
 }
 
 impl VolumeTransfer {
-    /// Returns true until it is done or has failed. The volume's users wait meanwhile.
+    /// Returns true until it is done or has failed.
     pub const fn is_active(&self) -> bool {
         matches!(self.phase, TransferPhase::Stopping | TransferPhase::Copying)
     }
@@ -148,7 +151,7 @@ pub enum TransferCommand {
     },
     /// Begins an attempt to fill the target, and gives up an earlier one.
     BeginCopy(WorkId),
-    /// Makes the target the valid copy.
+    /// Makes the target the valid copy. For a mirrored volume, the scheduler does that when it has mirrored the target.
     Finish {
         /// The transfer.
         transfer: WorkId,

@@ -3,7 +3,7 @@
 //! The valid copy is always the one that the volume's record names. A transfer stops the volume's users, has a new volume of the
 //! engine filled, and changes the record in one commit. Nothing ever writes to the original, and only a copy that no record
 //! names is deleted. So a failure at any step leaves one valid copy. Each attempt fills a volume with a new name, so the work of
-//! a former leader cannot reach the copy of the next one.
+//! a former leader cannot reach the copy of the next one. `mirrors::replacement` has the further steps for a mirrored volume.
 
 use std::sync::Arc;
 
@@ -62,7 +62,7 @@ impl WorkState {
     /// Returns the reason why the users of a volume wait, while it is moved or replaced.
     pub(crate) fn wait_for_transfer(&self, volume: &VolumeRecord) -> Option<String> {
         let is_of_it = |one: &&Arc<VolumeTransfer>| {
-            let original = one.original.as_ref().filter(|_| one.is_active());
+            let original = one.original.as_ref().filter(|_| one.holds_users());
             original.is_some_and(|original| one.key_on(original.node) == volume.key)
         };
         let transfer = self.all::<VolumeTransfer>().find(is_of_it)?;
@@ -95,7 +95,7 @@ impl WorkState {
             let problem = self.transfer_problem(transfer).or_else(|| self.new_user(transfer));
             return Some(match problem {
                 Some(reason) => TransferStep::Execute(TransferCommand::Fail { transfer: id, reason }),
-                None if self.has_running_users(transfer) => TransferStep::Wait,
+                None if self.has_running_users(transfer) || self.is_past_copying(transfer) => TransferStep::Wait,
                 None => TransferStep::Copy,
             });
         }
@@ -165,8 +165,9 @@ impl WorkState {
         record.filter(|record| record.engine_name == original.engine_name && is_wanted(record.status))
     }
 
-    fn has_running_users(&self, transfer: &VolumeTransfer) -> bool {
-        let original = self.original_of(transfer);
+    /// Returns true while a transfer waits for the end of the volume's users.
+    pub(crate) fn has_running_users(&self, transfer: &VolumeTransfer) -> bool {
+        let original = self.original_of(transfer).filter(|_| transfer.holds_users());
         original.is_some_and(|record| {
             // The Pods of a silent node cannot end, and a restore on another node does not have to wait for them.
             let holder = self
@@ -179,7 +180,7 @@ impl WorkState {
 
     /// Returns the reason to end a transfer whose volume has got a user that the scheduler did not hold back.
     fn new_user(&self, transfer: &VolumeTransfer) -> Option<String> {
-        let users = self.allocations_using(self.original_of(transfer)?);
+        let users = self.allocations_using(self.original_of(transfer).filter(|_| transfer.holds_users())?);
         let user = users.iter().find(|one| one.desired == DesiredStatus::Run)?;
         Some(format!(
             "{} has begun to use the volume; stop its job first",
@@ -202,7 +203,7 @@ impl WorkState {
     }
 
     /// Returns the reason why a transfer cannot begin or go on.
-    fn transfer_problem(&self, transfer: &VolumeTransfer) -> Option<String> {
+    pub(crate) fn transfer_problem(&self, transfer: &VolumeTransfer) -> Option<String> {
         let (name, target) = (&transfer.volume.name, &transfer.target);
         let is_restore = transfer.restored.is_some();
         let source = transfer.original.iter().filter(|_| !is_restore);
@@ -213,9 +214,17 @@ impl WorkState {
                 None => return Some(format!("the node {node_name} was removed")),
             }
         }
+        if transfer.replaces_mirror() && self.original_of(transfer).is_none() {
+            return Some(format!(
+                "the volume {name:?} has changed its node, or was released or deleted; `revoada volume list` shows its state"
+            ));
+        }
         let is_other = |record: &&Arc<VolumeRecord>| match &transfer.original {
             Some(original) => record.key.node == target.node && target.node != original.node,
-            None => record.key.node == target.node || (record.status == VolumeStatus::Active && !is_restore),
+            None => {
+                let is_in_the_way = record.status == VolumeStatus::Active && (!is_restore || record.is_mirrored());
+                record.key.node == target.node || is_in_the_way
+            }
         };
         if let Some(other) = self.volumes_named(&transfer.volume.namespace, name).find(is_other) {
             return Some(format!("the node {} has another volume {name:?}", other.node_name));
@@ -269,13 +278,7 @@ impl WorkState {
                 self.begin_transfer(&volume, to, String::new(), Some(owner))
             }
             TransferCommand::Fail { transfer, reason } => {
-                if let Ok(mut transfer) = self.active_transfer(transfer) {
-                    transfer.give_up_attempt();
-                    transfer.phase = TransferPhase::Failed;
-                    transfer.failure = bounded_text(&reason, limits::TRANSFER_FAILURE_BYTES_MAX);
-                    self.put(transfer);
-                    self.memory.mark_blocked();
-                }
+                self.fail_transfer(transfer, &reason);
                 Ok(())
             }
             TransferCommand::BeginCopy(transfer) => {
@@ -303,6 +306,18 @@ impl WorkState {
                 }
                 Ok(())
             }
+        }
+    }
+
+    /// Ends a transfer and keeps the original. One that has ended stays as it is.
+    pub(crate) fn fail_transfer(&mut self, id: WorkId, reason: &str) {
+        if let Ok(mut transfer) = self.active_transfer(id) {
+            self.discard_successor(&transfer);
+            transfer.give_up_attempt();
+            transfer.phase = TransferPhase::Failed;
+            transfer.failure = bounded_text(reason, limits::TRANSFER_FAILURE_BYTES_MAX);
+            self.put(transfer);
+            self.memory.mark_blocked();
         }
     }
 
@@ -400,18 +415,30 @@ impl WorkState {
                 as_arguments(&volume.namespace, &volume.name)
             )));
         }
-        if let Some(reason) = self.transfer_problem(&transfer) {
+        self.refuse_if_incoming(volume)?;
+        if let Some(reason) = self
+            .transfer_problem(&transfer)
+            .or_else(|| self.successor_obstacle(&transfer))
+        {
             return Err(WorkRefused::Invalid(reason));
         }
         self.make_room_for_transfer()?;
+        if transfer.holds_users() {
+            self.stop_users_for(&transfer);
+        }
         self.put(transfer);
-        for allocation in record.map(|record| self.allocations_using(&record)).unwrap_or_default() {
+        Ok(())
+    }
+
+    /// Stops the allocations that use the volume of a transfer. They are placed again when it has ended.
+    pub(crate) fn stop_users_for(&mut self, transfer: &VolumeTransfer) {
+        let users = self.original_of(transfer).map(|record| self.allocations_using(record));
+        for allocation in users.unwrap_or_default() {
             if allocation.desired == DesiredStatus::Run {
                 self.stop_allocation(&allocation, MIGRATED);
                 self.memory.mark(&allocation.job, EvaluationCause::ALLOCATION_STOP);
             }
         }
-        Ok(())
     }
 
     /// Deletes the oldest records that need no more steps.
@@ -441,6 +468,9 @@ impl WorkState {
 
     fn copyable_transfer(&self, id: WorkId) -> Result<VolumeTransfer, WorkRefused> {
         let transfer = self.active_transfer(id)?;
+        if self.is_past_copying(&transfer) {
+            return Err(WorkRefused::Conflict("the files are copied already".to_owned()));
+        }
         let is_used = || "the volume is still in use".to_owned();
         let problem = self.transfer_problem(&transfer);
         match problem.or_else(|| self.has_running_users(&transfer).then(is_used)) {
@@ -456,20 +486,30 @@ impl WorkState {
         }
         if transfer.is_import && transfer.restored.is_none() && transfer.original.is_some() && filled.files == 0 {
             // `tar` writes a valid archive even if it has found none of its files.
-            let reason = "the archive is empty, so the volume keeps its data".to_owned();
-            return self.run_transfer_command(TransferCommand::Fail { transfer: id, reason });
+            self.fail_transfer(id, "the archive is empty, so the volume keeps its data");
+            return Ok(());
         }
-        if let Some(reason) = self.import_problem(&transfer.volume, filled.bytes) {
-            return self.run_transfer_command(TransferCommand::Fail { transfer: id, reason });
-        }
-        let mirror = self
-            .mirror_named(&transfer.volume.namespace, &transfer.volume.name)
-            .cloned();
-        let is_running = self.has_mirror_users(&transfer.volume);
-        let node = self.node_for(transfer.target.node)?;
+        let (node, footprint) = (self.node_for(transfer.target.node)?, filled.footprint.take());
         filled.engine = bounded_text(&filled.engine, limits::REPORTED_TEXT_BYTES_MAX);
-        match &transfer.original {
-            Some(original) => self.relocate_volume(&transfer.key_on(original.node), &node, &filled.engine, engine_name),
+        transfer.filled = filled;
+        if transfer.replaces_mirror() {
+            self.begin_successor(transfer, footprint);
+        } else {
+            self.complete_transfer(transfer, &node);
+        }
+        Ok(())
+    }
+
+    /// Makes the target, which is on `node`, the valid copy.
+    pub(crate) fn complete_transfer(&mut self, mut transfer: VolumeTransfer, node: &WorkNode) {
+        let (engine, engine_name) = (transfer.filled.engine.clone(), transfer.target.engine_name.clone());
+        match transfer.original.clone() {
+            Some(original) => {
+                self.relocate_volume(&transfer.key_on(original.node), node, &engine, &engine_name);
+                if !transfer.replaces_mirror() {
+                    transfer.obsolete.push(original);
+                }
+            }
             None => {
                 let owner = transfer.restored.as_ref().or(transfer.owner.as_ref());
                 let VolumeOwner { job, image } = owner.cloned().unwrap_or_default();
@@ -477,28 +517,23 @@ impl WorkState {
                     job,
                     image,
                     key: transfer.key_on(node.id),
-                    node_name: node.name,
-                    engine: filled.engine.clone(),
-                    engine_name: engine_name.to_owned(),
+                    node_name: node.name.clone(),
+                    engine,
+                    engine_name,
                     create_ns: self.now_ns(),
                     ..VolumeRecord::default()
                 });
             }
         }
-        match mirror {
-            Some(mirror) => self.mirror_again(&mirror, transfer.target.node, is_running),
-            None => transfer.obsolete.extend(transfer.original.clone()),
-        }
-        (transfer.phase, transfer.filled) = (TransferPhase::Done, filled);
+        transfer.phase = TransferPhase::Done;
         self.put(transfer);
         self.memory.mark_blocked();
-        Ok(())
     }
 }
 
 impl VolumeTransfer {
     fn give_up_attempt(&mut self) {
-        if self.phase == TransferPhase::Copying {
+        if !self.target.engine_name.is_empty() {
             self.obsolete.push(self.target.clone());
         }
     }

@@ -5,6 +5,7 @@ mod bindings;
 mod failures;
 mod moves;
 mod operators;
+mod replacements;
 mod trials;
 
 use revoada_mirror::{Change, CopyState, ImageId, Proposal};
@@ -26,6 +27,10 @@ struct MirrorBench {
     stuck_mounts: BTreeMap<WorkId, Option<&'static str>>,
     /// The only volume whose mounts are stuck there; none for all.
     stuck_volume: Option<&'static str>,
+    /// Writers fill no volume from an ordinary one.
+    are_fills_held: bool,
+    /// The error that they report meanwhile.
+    fill_error: Option<&'static str>,
     /// Writers cannot connect to the copy of this node, whose engine listens on this port.
     unreachable: Option<(WorkId, u16)>,
 }
@@ -80,6 +85,8 @@ impl MirrorBench {
             emptied: None,
             stuck_mounts: BTreeMap::new(),
             stuck_volume: None,
+            are_fills_held: false,
+            fill_error: None,
             unreachable: None,
         }
     }
@@ -190,12 +197,16 @@ impl MirrorBench {
             }
             let mut copy = disk.entry(order.copy).or_default().clone();
             (copy.label, copy.port) = (Some(order.label.clone()), 7_400);
-            copy.is_filled = order.should_mount && order.fill_from.is_some() && record.formatted;
+            let is_filling = order.should_mount && order.fill_from.is_some() && record.formatted;
+            copy.is_filled = is_filling && !self.are_fills_held;
             let can_stick = self.stuck_volume.is_none_or(|name| name == order.label.volume.name);
             let stuck = self.stuck_mounts.get(&node).filter(|_| order.should_mount && can_stick);
             copy.is_mounted = Some(order.should_mount && stuck.is_none() && record.opened_epoch == record.epoch);
             copy.problem = stuck.copied().flatten().map(str::to_owned);
             copy.cannot_mount = copy.problem.is_some();
+            if let Some(error) = self.fill_error.filter(|_| is_filling) {
+                copy.problem = Some(error.to_owned());
+            }
             copy.findings.unreachable.clear();
             match self.unreachable {
                 Some((cut, port)) if cut == node => copy.port = port,

@@ -1,4 +1,4 @@
-//! Drains, moves, conversions, imports, growth and deletion.
+//! Drains, moves, conversions, growth and deletion.
 
 use super::*;
 
@@ -158,61 +158,6 @@ fn a_volume_stays_mirrored_for_a_version_that_does_not_ask_for_it() {
     let standby = cluster.standby();
     cluster.power_off(cluster.writer());
     assert_eq!(cluster.hosts(), [standby]);
-}
-
-#[test]
-fn an_import_replaces_the_copies_unless_its_files_do_not_fit() {
-    let mut cluster = MirrorBench::with_database(3);
-    let import = |cluster: &mut MirrorBench, bytes: u64| {
-        let volume = cluster
-            .bench
-            .state
-            .find_volume("default", "data", None)
-            .unwrap()
-            .key
-            .clone();
-        cluster.run(WorkCommand::Transfer(TransferCommand::Import {
-            volume,
-            may_replace: true,
-            author: String::new(),
-        }));
-        assert_eq!(cluster.hosts(), []);
-        let transfer = cluster.bench.state.active_transfers(&key("data")).next().unwrap().id;
-        cluster.run(WorkCommand::Transfer(TransferCommand::BeginCopy(transfer)));
-        let target = &cluster.bench.state.get::<VolumeTransfer>(&transfer).unwrap().target;
-        let finish = TransferCommand::Finish {
-            transfer,
-            engine_name: target.engine_name.clone(),
-            filled: FilledVolume {
-                files: 1,
-                bytes,
-                ..FilledVolume::default()
-            },
-        };
-        cluster.run(WorkCommand::Transfer(finish));
-        cluster
-            .bench
-            .state
-            .get::<VolumeTransfer>(&transfer)
-            .unwrap()
-            .failure
-            .clone()
-    };
-    let (old, snapshot) = (cluster.mirror().record.id, cluster.bench.stored.clone());
-    assert!(import(&mut cluster, GIB).contains("does not fit"));
-    assert_eq!((cluster.mirror().record.id, cluster.hosts().len()), (old, 1));
-    assert_eq!(import(&mut cluster, 100), "");
-    assert_ne!(cluster.mirror().record.id, old);
-    assert_eq!((cluster.in_sync().len(), cluster.hosts().len()), (2, 1));
-    assert_eq!(cluster.disks.values().map(BTreeMap::len).sum::<usize>(), 2);
-
-    cluster.bench.stored = snapshot;
-    cluster.bench.change_leader();
-    cluster.run(WorkCommand::Volume(VolumeCommand::CancelDeletions));
-    assert_eq!(
-        cluster.volumes(),
-        ["data mirrored Active", "data.found mirrored Active"]
-    );
 }
 
 #[test]

@@ -1,0 +1,156 @@
+//! Imports and restores of mirrored volumes.
+
+use super::*;
+
+const SMALL: VolumeFootprint = VolumeFootprint { inodes: 1, blocks: 1 };
+
+impl MirrorBench {
+    fn volume_key(&self) -> VolumeKey {
+        let record = self.bench.state.find_volume("default", "data", None).unwrap();
+        record.key.clone()
+    }
+
+    fn import_command(&self) -> TransferCommand {
+        TransferCommand::Import {
+            volume: self.volume_key(),
+            may_replace: true,
+            author: String::new(),
+        }
+    }
+
+    fn restore_command(&self, to: WorkId) -> TransferCommand {
+        TransferCommand::Restore {
+            volume: self.volume_key(),
+            to,
+            owner: VolumeOwner::default(),
+            may_replace: true,
+        }
+    }
+
+    /// Begins a transfer, and has its node fill the target.
+    fn transfer(&mut self, begin: TransferCommand, footprint: VolumeFootprint) -> WorkId {
+        self.run(WorkCommand::Transfer(begin));
+        let transfer = self.bench.state.active_transfers(&key("data")).next().unwrap().id;
+        let step = self.bench.state.transfer_step(transfer);
+        assert!(matches!(step, Some(TransferStep::Copy)), "{step:?}");
+        self.run(WorkCommand::Transfer(TransferCommand::BeginCopy(transfer)));
+        let finish = TransferCommand::Finish {
+            transfer,
+            engine_name: self.transfer_record(transfer).target.engine_name.clone(),
+            filled: FilledVolume {
+                files: footprint.inodes,
+                footprint: Some(footprint),
+                ..FilledVolume::default()
+            },
+        };
+        self.run(WorkCommand::Transfer(finish));
+        transfer
+    }
+
+    fn transfer_record(&self, id: WorkId) -> Arc<VolumeTransfer> {
+        self.bench.state.get::<VolumeTransfer>(&id).unwrap().clone()
+    }
+
+    /// Returns the copies on all disks.
+    fn copy_ids(&self) -> Vec<CopyId> {
+        self.disks.values().flat_map(|disk| disk.keys().copied()).collect()
+    }
+
+    /// Checks that a transfer has failed, and has left only its target for deletion.
+    fn check_failure(&self, transfer: WorkId, before: &Self, reason: &str) {
+        let transfer = self.transfer_record(transfer);
+        assert!(transfer.failure.contains(reason), "{transfer:?}");
+        assert_eq!(transfer.obsolete, std::slice::from_ref(&transfer.target));
+        assert_eq!(self.volumes(), ["data mirrored Active"]);
+        assert_eq!(self.copy_ids(), before.copy_ids());
+        assert_eq!(self.bench.live()[0].id, before.bench.live()[0].id, "it has stopped");
+    }
+}
+
+#[test]
+fn files_that_do_not_fit_are_refused_and_the_service_never_stops() {
+    let before = MirrorBench::with_database(3);
+    for (inodes, blocks) in [(70_000, 0), (1, 250_000)] {
+        let mut cluster = before.clone();
+        let transfer = cluster.transfer(cluster.import_command(), VolumeFootprint { inodes, blocks });
+        cluster.check_failure(transfer, &before, "first run: revoada volume grow data --size 2GiB");
+    }
+}
+
+#[test]
+fn a_successor_that_fails_or_is_cancelled_leaves_the_volume_and_its_service_alone() {
+    let before = MirrorBench::with_database(3);
+    let mut cluster = before.clone();
+    cluster.are_fills_held = true;
+    let transfer = cluster.transfer(cluster.import_command(), SMALL);
+    assert_eq!(
+        (cluster.copy_ids().len(), cluster.bench.state.degraded_mirrors()),
+        (3, 0)
+    );
+    let step = cluster.bench.state.transfer_step(transfer);
+    assert!(matches!(step, Some(TransferStep::Wait)), "{step:?}");
+    let records = Vec::from_iter(cluster.bench.state.all::<VolumeRecord>().map(|one| one.key.clone()));
+    for incoming in records.into_iter().filter(|record| record.name != "data") {
+        let refusal = cluster.refusal(WorkCommand::Volume(VolumeCommand::Delete(incoming)));
+        assert!(refusal.ends_with("revoada volume cancel data"), "{refusal}");
+    }
+
+    let mut cancelled = cluster.clone();
+    let reason = "ann has cancelled it".to_owned();
+    cancelled.run(WorkCommand::Transfer(TransferCommand::Fail { transfer, reason }));
+    cancelled.check_failure(transfer, &before, "cancelled");
+
+    cluster.fill_error = Some("No space left on device");
+    cluster.converge();
+    cluster.check_failure(transfer, &before, "No space left on device");
+}
+
+#[test]
+fn the_former_copies_are_deleted_when_the_successor_is_filled_also_under_another_leader() {
+    let mut cluster = MirrorBench::new(3);
+    cluster.run(compose(&[service("db", &["data"], "data size=1GiB min_copies=2")]));
+    let (old, former_copies, snapshot) = (cluster.mirror(), cluster.copy_ids(), cluster.bench.stored.clone());
+    cluster.are_fills_held = true;
+    let transfer = cluster.transfer(cluster.import_command(), SMALL);
+    assert!(former_copies.iter().all(|id| cluster.copy_ids().contains(id)));
+
+    cluster.bench.change_leader();
+    cluster.are_fills_held = false;
+    cluster.converge();
+    let new = cluster.mirror();
+    assert_eq!(cluster.transfer_record(transfer).phase, TransferPhase::Done);
+    assert_eq!((new.options, new.record.min_copies), (old.options, 2));
+    assert_eq!((cluster.in_sync().len(), cluster.hosts().len()), (2, 1));
+    assert!(cluster.copy_ids().iter().all(|id| !former_copies.contains(id)));
+    assert_eq!(cluster.volumes(), ["data mirrored Active", "data.unmirrored Deleting"]);
+
+    cluster.bench.stored = snapshot;
+    cluster.bench.change_leader();
+    cluster.run(WorkCommand::Volume(VolumeCommand::CancelDeletions));
+    assert_eq!(
+        cluster.volumes(),
+        ["data mirrored Active", "data.found mirrored Active"]
+    );
+}
+
+#[test]
+fn an_import_needs_room_for_a_copy_beside_the_present_one() {
+    let mut cluster = MirrorBench::new(2);
+    cluster.run(compose(&[service("db", &["data"], "data size=6GiB")]));
+    let refusal = cluster.refusal(WorkCommand::Transfer(cluster.import_command()));
+    assert!(refusal.contains("has room for only 4.0 GiB"), "{refusal}");
+}
+
+#[test]
+fn without_a_running_job_an_import_is_mirrored_at_once_and_a_restore_at_the_next_start() {
+    let mut imported = MirrorBench::with_database(3);
+    imported.run(stop("shop", false));
+    let mut restored = imported.clone();
+    imported.transfer(imported.import_command(), SMALL);
+    assert_eq!(imported.volumes(), ["data mirrored Active", "data.unmirrored Deleting"]);
+
+    restored.transfer(restored.restore_command(restored.writer()), SMALL);
+    assert_eq!(restored.volumes(), ["data Active"]);
+    restored.run(compose(&[database()]));
+    assert_eq!((restored.in_sync().len(), restored.hosts().len()), (2, 1));
+}
