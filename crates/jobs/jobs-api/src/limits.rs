@@ -77,6 +77,8 @@ pub(crate) const IMAGE_VOLUMES_WAIT_MAX: Duration = Duration::from_secs(15);
 pub(crate) const HOST_PATHS_WAIT_MAX: Duration = Duration::from_secs(10);
 /// The most nodes that are asked for those at a time.
 pub(crate) const HOST_PATHS_NODES_MAX: usize = 64;
+/// The longest wait of a submission for a node to count the files of a volume that is to be mirrored.
+pub(crate) const FOOTPRINT_WAIT_MAX: Duration = Duration::from_secs(15);
 /// The longest wait for a node to ask its container engine. The node gives up after 15 s, and a client after 30 s.
 pub(crate) const ENGINE_CHECK_WAIT_MAX: Duration = Duration::from_secs(22);
 /// The longest wait for the heartbeat with the result of that.

@@ -98,9 +98,13 @@ impl CopyKeeper<'_> {
     async fn serve_mount(&self, was_used: &mut bool) -> Result<Infallible, MountFailure> {
         let mut remounted_at_bytes = None;
         loop {
-            if !self.fresh_status().await.is_mounted {
+            let status = self.fresh_status().await;
+            if !status.is_mounted {
                 self.clear_former_mount(*was_used).await?;
                 *was_used = false;
+            } else if status.growth_needs_remount && self.order().is_some_and(|order| order.fill_from.is_some()) {
+                // No task starts before the volume is filled, and the fill may have failed for lack of this room.
+                self.engine.unmount().await.map_err(MountFailure::Mount)?;
             }
             let files = tokio::select! {
                 files = self.engine.mount() => files.map_err(MountFailure::Mount)?,

@@ -71,6 +71,13 @@ pub(super) async fn answer(agent: &AgentShared, request: Request) -> ClientAnswe
             volume.send(SEND).await
         }
         (&Method::GET, "confirm") => volume.folder().await.map(|_| Default::default()),
+        (&Method::GET, "measure") => {
+            let footprint = volume.measure().await?;
+            Ok(typed_answer(
+                JSON,
+                serde_json::to_vec(&footprint).map_err(failed)?.into(),
+            ))
+        }
         (&Method::PUT, "move") => volume.fill(RECEIVE, body).await,
         (&Method::PUT, "import") => volume.fill(IMPORT, body).await,
         (&Method::PUT, "restore") => volume.restore(body).await,

@@ -127,8 +127,8 @@ pub(crate) async fn accept_removal(call: &mut NomadCall, node: &str) -> NomadAns
     execute(call, MirrorCommand::AcceptRemoval(node)).await
 }
 
-/// Returns the warnings about a job's mirrored volumes, and refuses it if an image declares a volume beside them. Only a
-/// node can tell that, once it has pulled the image.
+/// Returns the warnings about a job's mirrored volumes, and refuses it if an image declares a volume beside them, or if the
+/// files of an ordinary volume do not fit. Only nodes can tell that.
 pub(crate) async fn check_job(
     call: &NomadCall,
     state: &Arc<WorkState>,
@@ -144,15 +144,23 @@ pub(crate) async fn check_job(
         Arc::clone(&version),
         voters.map(|member| member.id).collect(),
     );
-    let examine = move || Ok((state.mirror_warnings(&own, &voters), state.image_inspections(&own)));
-    let (mut warnings, inspections) = call.server.offload(Box::new(examine)).await?;
+    let examine = move || {
+        Ok((
+            state.mirror_warnings(&own, &voters),
+            state.image_inspections(&own),
+            state.planned_conversions(&own.job),
+        ))
+    };
+    let (mut warnings, inspections, conversions) = call.server.offload(Box::new(examine)).await?;
     let answers = inspections.into_iter().map(async |inspection| {
         let folders =
             async { ask::<Vec<String>>(call, inspection.node, pull_request(&version, &inspection.group)?).await };
         let folders = tokio::time::timeout(IMAGE_VOLUMES_WAIT_MAX, folders).await;
         (inspection.group, folders.ok().flatten())
     });
-    for (group, folders) in join_all(answers).await {
+    let (answers, of_sizes) = tokio::join!(join_all(answers), super::conversions::check_sizes(call, conversions));
+    warnings.extend(of_sizes?);
+    for (group, folders) in answers {
         match folders {
             Some(folders) if folders.is_empty() => {}
             Some(folders) => {

@@ -1,6 +1,7 @@
 //! The routes of volumes, below `/v1/revoada/`, because Nomad's own are those of CSI.
 
 pub(crate) mod creation;
+mod conversions;
 mod mirror_questions;
 pub(crate) mod mirrors;
 pub(crate) mod transfers;

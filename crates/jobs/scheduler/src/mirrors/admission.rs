@@ -106,7 +106,7 @@ pub fn mirror_refusals(job: &JobSpec, group: &TaskGroup) -> Vec<String> {
 }
 
 /// Returns the indexes of a group's instances, as far as they can have volumes of their own.
-fn indexes_of(group: &TaskGroup) -> std::ops::Range<u32> {
+pub(super) fn indexes_of(group: &TaskGroup) -> std::ops::Range<u32> {
     match data_patterns(group)
         .iter()
         .any(|entry| entry.contains(ALLOCATION_INDEX))

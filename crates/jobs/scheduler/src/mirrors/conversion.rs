@@ -1,13 +1,27 @@
 //! The beginning of a mirrored volume: empty, or with the files of an ordinary volume.
 //!
 //! The ordinary volume gets another name at once, and is only read from then on. It is deleted when all copies have its files.
-//! Until the first copy has them, it returns if no job asks for the mirror any more.
+//! Until the first copy has them, it returns if no job asks for the mirror any more. A failure to fill that copy brings this
+//! about, by a rollback of the deployment.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::admission::{indexes_of, mirror_count_refusal};
 use crate::volumes::data_claims::NAMED_VOLUME;
 use crate::{
-    DataClaim, MirrorOptions, MirrorRecord, MirroredVolume, NamespacedName, VolumeConversion, VolumeId, VolumeKey,
-    VolumeRecord, VolumeStatus, WorkId, WorkState,
+    Allocation, DataClaim, JobDeployment, JobSpec, MirrorOptions, MirrorRecord, MirroredVolume, NamespacedName,
+    VolumeConversion, VolumeId, VolumeKey, VolumeRecord, VolumeStatus, WorkId, WorkState,
 };
+
+/// An ordinary volume that a job would have mirrored.
+#[derive(Debug, Clone)]
+pub struct PlannedConversion {
+    /// The volume.
+    pub original: Arc<VolumeRecord>,
+    /// The size that the job gives it.
+    pub size_bytes: u64,
+}
 
 pub(super) fn key_aside(key: &VolumeKey, id: VolumeId) -> VolumeKey {
     VolumeKey {
@@ -26,6 +40,30 @@ impl MirroredVolume {
 }
 
 impl WorkState {
+    /// Returns the conversions that would follow the submission of a job, as far as their nodes answer.
+    pub fn planned_conversions(&self, job: &JobSpec) -> Vec<PlannedConversion> {
+        if mirror_count_refusal(job).is_some() {
+            return Vec::new();
+        }
+        let mut declared = BTreeMap::new();
+        for group in job.task_groups.iter().filter(|group| group.meta.mirrors.is_some()) {
+            declared.extend(indexes_of(group).flat_map(|index| group.declared_mirrors_of(index)));
+        }
+        let mut planned = Vec::new();
+        for (name, options) in declared {
+            for original in self.volumes_named(&job.namespace, &name) {
+                let has_files = original.status == VolumeStatus::Active && !original.missing;
+                if has_files && !original.is_mirrored() && self.is_node_ready(original.key.node) {
+                    planned.push(PlannedConversion {
+                        original: Arc::clone(original),
+                        size_bytes: options.size_bytes,
+                    });
+                }
+            }
+        }
+        planned
+    }
+
     /// Returns a new volume whose writer is on `node`. It replaces the ordinary volume of its name on that node.
     pub(super) fn new_mirror(
         &mut self,
@@ -98,7 +136,26 @@ impl WorkState {
         }
     }
 
+    /// Fails the deployment that has asked for a volume which cannot be filled, and rolls its job back. A later deployment
+    /// may have raised the size, so the failure says nothing about it.
+    fn roll_back_users(&mut self, mirror: &MirroredVolume) {
+        let Some(failure) = mirror.fill_failure().filter(|_| !mirror.record.recovering) else {
+            return;
+        };
+        let reason = format!("Failed to mirror the volume {}: {failure}", mirror.volume.name);
+        for user in &mirror.users {
+            let deployment = self.get::<Allocation>(user).and_then(|user| user.deployment);
+            let deployment = deployment.and_then(|id| self.get::<JobDeployment>(&id)).cloned();
+            if let Some(deployment) =
+                deployment.filter(|one| one.is_active() && one.indexes.create <= mirror.indexes.create)
+            {
+                self.fail_deployment(Arc::unwrap_or_clone(deployment), &reason, true);
+            }
+        }
+    }
+
     pub(super) fn advance_conversion(&mut self, mirror: &mut MirroredVolume) {
+        self.roll_back_users(mirror);
         let Some(mut conversion) = mirror.conversion.take() else {
             return;
         };

@@ -30,6 +30,7 @@ use std::sync::Arc;
 
 pub(crate) use admission::writes_to;
 pub use admission::{ImageInspection, mirror_count_refusal, mirror_refusals, uncovered_image_volumes};
+pub use conversion::PlannedConversion;
 use imbl::OrdMap;
 pub(crate) use placement::MirrorPin;
 

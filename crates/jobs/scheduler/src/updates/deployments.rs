@@ -263,7 +263,12 @@ impl WorkState {
     }
 
     /// Fails a deployment. With `reverts`, it submits the newest stable version again.
-    fn fail_deployment(&mut self, mut deployment: JobDeployment, reason: &str, reverts: bool) -> WorkOutcome {
+    pub(crate) fn fail_deployment(
+        &mut self,
+        mut deployment: JobDeployment,
+        reason: &str,
+        reverts: bool,
+    ) -> WorkOutcome {
         let job = deployment.job.clone();
         let stable = self.versions_of(&job).rfind(|version| version.stable && !version.stop);
         let is_compose = self

@@ -152,6 +152,37 @@ fn an_unfinished_conversion_is_undone_when_no_job_asks_for_it() {
 }
 
 #[test]
+fn a_conversion_that_fails_rolls_the_job_back_to_its_ordinary_volume() {
+    let (mut cluster, node) = with_ordinary_volume();
+    let planned = |cluster: &MirrorBench| {
+        let WorkCommand::Register(registration) = compose(&[database()]) else {
+            unreachable!()
+        };
+        let planned = cluster.bench.state.planned_conversions(&registration.job);
+        Vec::from_iter(planned.iter().map(|one| (one.original.key.node, one.size_bytes)))
+    };
+    assert_eq!(planned(&cluster), [(node, GIB)]);
+    assert!(planned(&MirrorBench::with_database(2)).is_empty());
+
+    (cluster.are_fills_held, cluster.fill_error) = (true, Some("No space left on device"));
+    let former = cluster.bench.live()[0].clone();
+    cluster.bench.send(compose(&[database()]));
+    cluster.bench.report(&former, with_status(ClientStatus::Complete));
+    // The new task does not start while it waits for its volume.
+    (0..4).for_each(|_| cluster.play_copies(node));
+    cluster.converge();
+    assert_eq!(
+        (cluster.volumes(), cluster.hosts()),
+        (vec!["data Active".to_owned()], vec![node])
+    );
+    let mut deployments = cluster.bench.state.all::<JobDeployment>();
+    assert!(deployments.any(|one| {
+        one.description
+            .ends_with("No space left on device - rolling back to job version 0")
+    }));
+}
+
+#[test]
 fn a_volume_stays_mirrored_for_a_version_that_does_not_ask_for_it() {
     let mut cluster = MirrorBench::with_database(3);
     cluster.run(compose(&[service("db", &["data"], "")]));
