@@ -201,8 +201,8 @@ impl BackupNode {
             let effect = match to.map(|to| &to.name) {
                 None => format!("will replace all files of the volume {name:?} on {home}"),
                 Some(to) => format!(
-                    "will become the volume {name:?} on {to}; {home} will delete its copy, with all that was written \
-                     since the backup"
+                    "will become the volume {name:?} on {to}; {home} will keep its copy under another name, \
+                     until you delete it"
                 ),
             };
             let question = format!(

@@ -10,7 +10,11 @@ use crate::text::listed;
 pub fn forecast(volume: &VolumeSummary, dying: &BTreeSet<&str>, keeps_quorum: bool) -> Option<String> {
     let (name, node) = (&volume.name, &volume.node);
     let loses_node = dying.contains(node.as_str()) && volume.node_status.is_some();
-    let Some(mirror) = &volume.mirror else {
+    let Some(mirror) = volume
+        .mirror
+        .as_ref()
+        .filter(|_| volume.status != VolumeStatus::Released)
+    else {
         return (loses_node && volume.status == VolumeStatus::Active)
             .then(|| format!("The volume {name} has no other copy: its services would wait for {node}."));
     };

@@ -180,7 +180,7 @@ impl WorkState {
     }
 
     /// Forgets the retired copies that their nodes no longer have. An operator may have deleted one that was set aside.
-    fn forget_vanished_copies(&self, mirror: &mut MirroredVolume) {
+    pub(super) fn forget_vanished_copies(&self, mirror: &mut MirroredVolume) {
         mirror.copies.retain(|id, copy| {
             let report = self.memory.mirrors.reports.get(&copy.node);
             let may_exist =

@@ -14,6 +14,7 @@ mod commands;
 mod conversion;
 mod copies;
 mod holders;
+mod kept;
 pub(crate) mod options;
 mod placement;
 pub(crate) mod records;
@@ -192,7 +193,9 @@ impl WorkState {
     /// Returns the number of mirrored volumes that have fewer copies in sync than they should.
     pub fn degraded_mirrors(&self) -> u32 {
         let degraded = self.live_mirrors().filter(|mirror| self.is_degraded(mirror));
-        degraded.filter(|mirror| !self.is_successor(mirror)).count() as u32
+        degraded
+            .filter(|mirror| !self.is_successor(mirror) && !self.is_kept(mirror))
+            .count() as u32
     }
 
     /// Returns the number of mirrored volumes that their writers cannot mount.
@@ -250,6 +253,8 @@ impl WorkState {
         mirror.users.retain(|id| self.may_allocation_run(*id));
         if mirror.is_deleting {
             return self.advance_deletion(mirror);
+        } else if self.is_kept(&mirror) {
+            return self.advance_kept(mirror);
         }
         if mirror.record.recovering {
             self.try_to_finish_recovery(&mut mirror);

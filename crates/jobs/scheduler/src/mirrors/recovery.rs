@@ -161,6 +161,7 @@ impl WorkState {
             })?;
         self.place_reported(&mut mirror, &reports);
         (mirror.relocation, mirror.handover_since_ns) = (None, None);
+        self.end_keeping(&mirror);
         self.write_mirror(mirror);
         Ok(())
     }

@@ -5,7 +5,7 @@
 //! 1. The transfer fills an ordinary volume, as it always does. Its node counts the files.
 //! 2. A mirrored volume with one copy and a name of its own is filled from that, by a conversion.
 //! 3. The transfer goes back to [`TransferPhase::Stopping`], and the services stop.
-//! 4. One commit gives the successor the name and the options of the volume, and has the former copies deleted.
+//! 4. One commit gives the successor the name and the options of the volume, and retires the former copies.
 //!
 //! So a failure at any step only has to delete what is new. Rejected: to switch first and undo that on a failure. The services
 //! would be down for every attempt, and the way back could fail too.

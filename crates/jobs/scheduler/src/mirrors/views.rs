@@ -30,7 +30,7 @@ impl WorkState {
             || !mirror.is_deleting && mirror.record.formatted && self.usable_copies(mirror).count() == 0;
         let duty = match copy.duty {
             CopyDuty::Serve if mirror.record.recovering || !is_trusted => CopyDuty::Keep,
-            CopyDuty::Delete if is_last_resort() => CopyDuty::Keep,
+            CopyDuty::Delete if is_last_resort() && !self.is_kept(mirror) => CopyDuty::Keep,
             duty => duty,
         };
         let order = CopyOrder {
@@ -114,7 +114,13 @@ impl WorkState {
             "to continue without the newest writes, run: revoada volume recover {} --accept-loss",
             mirror.as_arguments()
         );
-        if mirror.record.recovering {
+        if self.is_kept(mirror) {
+            return Some(format!(
+                "a restore or an import has replaced these copies, which stay until you delete this volume; to use their \
+                 files, run: revoada volume recover {} --accept-loss",
+                mirror.as_arguments()
+            ));
+        } else if mirror.record.recovering {
             return Some(format!("{}; {remedy}", self.recovery_wait(mirror)));
         }
         if let Some(conversion) = mirror.conversion.as_ref().filter(|_| mirror.awaits_files()) {

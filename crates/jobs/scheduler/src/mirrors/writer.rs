@@ -99,7 +99,11 @@ impl WorkState {
         let old = self.volume_record_of(&mirror.volume).cloned();
         // A volume without a writer stays where it was.
         let first = || mirror.served().next().filter(|_| old.is_none());
-        let Some((id, copy)) = mirror.record.writer.zip(mirror.writer()).or_else(first) else {
+        let place = match self.is_kept(mirror) {
+            true => mirror.copy_set_aside(),
+            false => mirror.record.writer.zip(mirror.writer()).or_else(first),
+        };
+        let Some((id, copy)) = place else {
             return;
         };
         let key = VolumeKey {

@@ -408,7 +408,7 @@ impl WorkState {
         let Some(old) = self.remove::<VolumeRecord>(from) else {
             return;
         };
-        self.delete_mirror_of(&old);
+        self.retire_mirror_of(&old, to.id);
         self.put(VolumeRecord {
             key: VolumeKey {
                 node: to.id,

@@ -397,6 +397,7 @@ impl VolumeSummary {
     pub fn condition(&self) -> VolumeCondition {
         match (self.status, self.node_status) {
             (VolumeStatus::Deleting, _) => VolumeCondition::Deleting,
+            (VolumeStatus::Released, _) if self.mirror.is_some() => VolumeCondition::Released,
             _ if self.mirror.as_ref().is_some_and(|mirror| mirror.cannot_mount) => VolumeCondition::CannotMount,
             _ if let Some(mirror) = self.mirror.as_ref().filter(|mirror| mirror.is_degraded()) => {
                 match mirror.usable_copies().count() < mirror.min_copies as usize {

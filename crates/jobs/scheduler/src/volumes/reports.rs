@@ -137,9 +137,15 @@ impl WorkState {
         let is_it = |known: &&Arc<VolumeRecord>| known.key == record.key || known.engine_name == record.engine_name;
         let known = self.volumes_on_node(node.id).find(is_it).cloned();
         let is_own_name = record.engine_name.starts_with(&engine_volume_prefix(node.id));
+        // A job whose data was given up may return to the node that has kept its former volume.
+        let returns_to = |known: &VolumeRecord| known.is_replaced() && allocation.indexes.create > known.indexes.modify;
         match known {
             None if is_own_name && *room > 0 => *room -= 1,
-            Some(known) if known.key == record.key || mounted.source.is_recorded_as(&allocation, &known) => {
+            Some(known)
+                if known.key == record.key
+                    || mounted.source.is_recorded_as(&allocation, &known)
+                    || returns_to(&known) =>
+            {
                 // A release counts for the allocations that were placed before it.
                 let is_wanted_again =
                     known.status == VolumeStatus::Released && allocation.indexes.create > known.indexes.modify;

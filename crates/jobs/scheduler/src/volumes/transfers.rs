@@ -137,7 +137,7 @@ impl WorkState {
         };
         let mut copies = std::iter::successors(Some(copy), next);
         copies
-            .find_map(|copy| self.record_of(copy))
+            .find_map(|copy| self.record_of(copy).filter(|record| !record.is_replaced()))
             .map(|record| copy_of(record))
     }
 
@@ -505,9 +505,14 @@ impl WorkState {
         let (engine, engine_name) = (transfer.filled.engine.clone(), transfer.target.engine_name.clone());
         match transfer.original.clone() {
             Some(original) => {
-                self.relocate_volume(&transfer.key_on(original.node), node, &engine, &engine_name);
-                if !transfer.replaces_mirror() {
-                    transfer.obsolete.push(original);
+                let from = transfer.key_on(original.node);
+                let former = self.get::<VolumeRecord>(&from).cloned();
+                self.relocate_volume(&from, node, &engine, &engine_name);
+                let is_restored_elsewhere = transfer.restored.is_some() && original.node != node.id;
+                match former.filter(|former| !former.is_mirrored()) {
+                    Some(former) if is_restored_elsewhere => drop(self.keep_replaced(&former)),
+                    Some(_) => transfer.obsolete.push(original),
+                    None => {}
                 }
             }
             None => {

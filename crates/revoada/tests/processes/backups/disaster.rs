@@ -114,8 +114,9 @@ async fn three_new_machines_restore_the_application_with_its_rows_and_its_image(
         .prints("revoada --dir node volume inspect shop_rows", "node down")
         .await;
     let restore = format!("{password} revoada --dir node volume restore shop_rows {repository} --to {other}");
-    first.refuses(&restore, "will delete its copy");
+    first.refuses(&restore, "will keep its copy");
     first.does(&format!("{restore} --yes"));
     assert_eq!(first.json("volume inspect shop_rows")["items"][0]["node"], other);
     assert_eq!(first.does(&BackupMachine::reading("shop_rows", "rows")), "x");
+    assert!(first.revoada("volume list").contains("shop_rows.replaced-"));
 }

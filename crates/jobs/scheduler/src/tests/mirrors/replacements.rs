@@ -154,3 +154,97 @@ fn without_a_running_job_an_import_is_mirrored_at_once_and_a_restore_at_the_next
     restored.run(compose(&[database()]));
     assert_eq!((restored.in_sync().len(), restored.hosts().len()), (2, 1));
 }
+
+impl MirrorBench {
+    fn kept(&self) -> Arc<VolumeRecord> {
+        let mut records = self.bench.state.all::<VolumeRecord>();
+        records.find(|record| record.is_replaced()).unwrap().clone()
+    }
+
+    /// Checks that this node lists a volume that is kept, and that the service runs. Returns its key.
+    fn check_kept(&self, node: WorkId) -> VolumeKey {
+        let (state, kept) = (&self.bench.state, self.kept());
+        let summary = state.volume_summaries([&kept]).remove(0);
+        assert_eq!((kept.key.node, summary.condition()), (node, VolumeCondition::Released));
+        assert_eq!((state.degraded_mirrors(), self.hosts().len()), (0, 1));
+        kept.key.clone()
+    }
+
+    /// Makes a cluster whose only copy in sync is on a node that is down. Returns that node, and the one with a stale copy.
+    pub(super) fn without_its_writer() -> (Self, WorkId, WorkId) {
+        let mut cluster = Self::with_database(3);
+        let (writer, standby) = (cluster.writer(), cluster.standby());
+        cluster.power_off(standby);
+        cluster.power_off(writer);
+        cluster.power_on(standby);
+        (cluster, writer, standby)
+    }
+}
+
+pub(super) fn accept_loss(name: &str, from: Option<WorkId>) -> WorkCommand {
+    let volume = key(name);
+    command(MirrorCommand::AcceptLoss { volume, from })
+}
+
+#[test]
+fn a_restore_on_another_node_keeps_an_ordinary_volume_until_it_is_deleted() {
+    let (mut cluster, former) = operators::with_ordinary_volume();
+    let to = WorkId(former.0 % 3 + 1);
+    cluster.power_off(former);
+    let transfer = cluster.transfer(cluster.restore_command(to), SMALL);
+    cluster.power_on(former);
+    cluster.report_ordinary(former, "data", &[]);
+    cluster.converge();
+    assert!(cluster.bench.state.transfer_step(transfer).is_none());
+    assert_eq!(cluster.volumes(), ["data Active", "data.replaced Released"]);
+    assert_eq!(
+        cluster.kept().engine_name,
+        engine_volume_name(former, "default", "data")
+    );
+    assert_eq!(cluster.hosts(), [to]);
+
+    let kept = cluster.check_kept(former);
+    cluster.run(WorkCommand::Volume(VolumeCommand::Delete(kept)));
+    assert_eq!(cluster.volumes(), ["data Active", "data.replaced Deleting"]);
+}
+
+#[test]
+fn a_restore_on_another_node_keeps_the_copy_that_has_written_last() {
+    let (mut cluster, writer, standby) = MirrorBench::without_its_writer();
+    let newest = cluster.mirror().record.writer.unwrap();
+    cluster.transfer(cluster.restore_command(standby), SMALL);
+    cluster.power_on(writer);
+    let kept = cluster.check_kept(writer);
+    assert!(cluster.disks[&writer].contains_key(&newest));
+
+    let mut recovered = cluster.clone();
+    recovered.run(accept_loss(&kept.name, Some(writer)));
+    let record = recovered.bench.state.get::<VolumeRecord>(&kept).unwrap();
+    assert_eq!(
+        (record.status, &record.engine_name),
+        (VolumeStatus::Active, &mirror_engine_name(newest))
+    );
+
+    cluster.run(WorkCommand::Volume(VolumeCommand::Delete(kept)));
+    assert_eq!(cluster.copy_ids().len(), 2);
+    assert_eq!(cluster.bench.state.all::<MirroredVolume>().len(), 1);
+}
+
+#[test]
+fn an_import_deletes_the_current_copies_and_keeps_those_that_were_set_aside() {
+    let (mut cluster, writer, _) = MirrorBench::without_its_writer();
+    let abandoned = cluster.mirror().record.writer.unwrap();
+    cluster.run(accept_loss("data", None));
+    cluster.power_on(writer);
+    let current = cluster.mirror().record.copies.clone();
+    cluster.transfer(cluster.import_command(), SMALL);
+    cluster.check_kept(writer);
+    let copies = cluster.copy_ids();
+    assert!(copies.contains(&abandoned) && copies.iter().all(|id| !current.contains(id)));
+
+    // An operator deletes its folder.
+    cluster.disks.get_mut(&writer).unwrap().remove(&abandoned);
+    cluster.converge();
+    assert_eq!(cluster.volumes(), ["data mirrored Active", "data.unmirrored Deleting"]);
+    assert_eq!(cluster.bench.state.all::<MirroredVolume>().len(), 1);
+}

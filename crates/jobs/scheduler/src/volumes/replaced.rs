@@ -1,0 +1,34 @@
+//! The data that a restore or an import has replaced, and that may be newer than its replacement.
+//!
+//! It stays listed under another name, and only `volume delete` deletes it. Rejected: to keep the name. Every command about the
+//! volume would then need `--node`, and the volume could not return to that node.
+
+use crate::{VolumeKey, VolumeRecord, VolumeStatus, WorkState};
+
+/// Follows the former name of such a volume.
+const REPLACED: &str = ".replaced-";
+
+impl VolumeRecord {
+    /// Returns true if it only keeps data that a restore or an import has replaced.
+    pub fn is_replaced(&self) -> bool {
+        self.status == VolumeStatus::Released && self.key.name.contains(REPLACED)
+    }
+}
+
+impl WorkState {
+    /// Lists the data of a record that was replaced, unless it is missing. Returns its new name.
+    pub(crate) fn keep_replaced(&mut self, old: &VolumeRecord) -> String {
+        let name = format!("{}{REPLACED}{}", old.key.name, self.draw().short());
+        let kept = VolumeRecord {
+            key: VolumeKey {
+                name: name.clone(),
+                ..old.key.clone()
+            },
+            job: String::new(),
+            image: None,
+            ..old.clone()
+        };
+        self.set_volume_status(&kept, VolumeStatus::Released);
+        name
+    }
+}
