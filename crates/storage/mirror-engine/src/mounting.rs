@@ -120,13 +120,24 @@ pub(crate) fn mount(folder: &Path) -> io::Result<MountOutcome> {
     let point = folder.join(folder::MOUNT);
     fs::create_dir_all(&point)?;
     let device = attach(&backing)?;
+    let repair = || -> io::Result<()> {
+        if !ext4::has_unfinished_growth(&device.file, size_bytes)? {
+            return Ok(());
+        }
+        let _resizing = locked(folder, folder::RESIZE_LOCK)?;
+        ext4::repair_growth(&device.path).doing("repair the volume after an unfinished growth")
+    };
+    repair()?;
     mount_ext4(&device.path, &point)?;
     let mut growth_needs_remount = false;
     if ext4::can_grow(&device.file, size_bytes)? && ext4::grow_mounted(&device.path).is_err() {
-        let _resizing = locked(folder, folder::RESIZE_LOCK)?;
+        let resizing = locked(folder, folder::RESIZE_LOCK)?;
         rustix::mount::unmount(&point, UnmountFlags::empty()).doing("unmount the volume to grow it")?;
         // The service should start even if the volume cannot grow.
-        growth_needs_remount = ext4::grow_unmounted(&device.path).is_err();
+        drop(ext4::grow_unmounted(&device.path, size_bytes));
+        drop(resizing);
+        repair()?;
+        growth_needs_remount = ext4::can_grow(&device.file, size_bytes)?;
         mount_ext4(&device.path, &point)?;
     }
     let data = point.join(folder::DATA);

@@ -201,7 +201,7 @@ impl WorkState {
         };
         let growth = || {
             let advice = "the kernel has refused to grow its mounted file system, so it gets the new size when its service \
-                          next starts; `revoada job restart JOB` does that";
+                          next starts; `revoada job restart JOB` does that; if the size stays, export the volume and import it again";
             mirror.findings.growth_awaits_start.then(|| advice.to_owned())
         };
         self.unavailability(mirror)
