@@ -158,15 +158,22 @@ impl<'a> CopyKeeper<'a> {
         Ok(())
     }
 
-    /// Reports a copy without an engine. Returns when its folder is gone.
+    /// Reports a copy without an engine, and stores that it is set aside. Returns when its folder is gone.
     async fn report_until_gone(&self) {
         loop {
+            let aside = self.order().filter(|order| order.label.is_set_aside);
+            if let Some(order) = &aside {
+                self.store_label(order).await;
+            }
             let folder = self.folder.clone();
             let Some(stored) = task::blocking(move || folders::read(&folder)).await else {
                 return;
             };
             self.node.change_reported(self.id, |reported| *reported = stored);
-            tokio::time::sleep(REREAD_INTERVAL).await;
+            let was_aside = aside.is_some();
+            let has_changed =
+                self.until_order(|order| order.is_some_and(|order| order.label.is_set_aside) != was_aside);
+            drop(tokio::time::timeout(REREAD_INTERVAL, has_changed).await);
         }
     }
 

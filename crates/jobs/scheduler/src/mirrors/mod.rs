@@ -10,6 +10,7 @@
 mod admission;
 mod bindings;
 pub(crate) mod capacity;
+mod choices;
 mod commands;
 mod conversion;
 mod copies;

@@ -77,6 +77,9 @@ pub struct MirroredVolume {
     pub findings: WriterFindings,
     /// The cluster's epoch of recoveries in which the record is known to be current.
     pub cluster_epoch: u64,
+    /// The time at which an operator has last accepted a loss, and so chosen one copy. Each choice has a later one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub chosen_ns: Option<u64>,
     /// Its nodes delete their copies. The record ends with the last one.
     pub is_deleting: bool,
 }
@@ -204,6 +207,12 @@ pub struct CopyLabel {
     pub options: MirrorOptions,
     /// The engine's name of the ordinary volume that it has replaced, and that is stale since.
     pub converted_from: Option<String>,
+    /// As [`MirroredVolume::chosen_ns`]. A copy with an earlier time than another one was given up.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub chosen_ns: Option<u64>,
+    /// This copy was given up. Its node stores that although it runs no engine for it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_set_aside: bool,
 }
 
 /// The engine of another copy.

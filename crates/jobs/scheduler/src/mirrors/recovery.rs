@@ -6,20 +6,15 @@
 use revoada_core::text::enumerated;
 use revoada_mirror::RecoveryWait;
 
+use super::copies::unfit_reason;
 use crate::limits::MIRRORS_MAX;
 use crate::{
     CopyDuty, CopyId, CopyLabel, CopyReport, MirrorRecord, MirroredVolume, NamespacedName, PlacedCopy, VolumeId,
-    VolumeStatus, WorkId, WorkRefused, WorkState,
+    VolumeStatus, WorkId, WorkNode, WorkRefused, WorkState,
 };
 
 /// Follows the name of a volume that was found while another one had that name.
 const FOUND: &str = ".found-";
-
-impl MirroredVolume {
-    fn is_set_aside(&self, copy: CopyId) -> bool {
-        self.copies.get(&copy).is_some_and(|copy| copy.duty == CopyDuty::Keep)
-    }
-}
 
 impl WorkState {
     /// Stops trusting the records of all volumes.
@@ -81,18 +76,37 @@ impl WorkState {
         }
     }
 
+    /// Returns true if the record or a label says that a copy was given up.
+    fn is_set_aside(&self, mirror: &MirroredVolume, copy: CopyId) -> bool {
+        mirror.copies.get(&copy).is_some_and(|copy| copy.duty == CopyDuty::Keep)
+            || self.abandoned_copies(mirror).contains(&copy)
+    }
+
+    /// Returns true until every node that is up has reported its copies. No header names one that an operator has chosen later.
+    fn lacks_reports(&self) -> bool {
+        self.all::<WorkNode>().any(|node| {
+            let has_reported = self.memory.mirrors.reports.contains_key(&node.id);
+            !has_reported && self.is_node_ready(node.id) && unfit_reason(node).is_none()
+        })
+    }
+
     pub(super) fn try_to_finish_recovery(&self, mirror: &mut MirroredVolume) {
         let reports = self.reports_about(mirror);
         let plain: Vec<CopyReport> = reports.iter().map(|(_, report)| report.clone()).collect();
         // A copy that was set aside may have the highest epoch, and still lack the newest writes.
         let mut record = mirror.record.clone();
-        if record
-            .finish_recovery(&plain)
-            .is_ok_and(|writer| !mirror.is_set_aside(writer))
-        {
-            mirror.record = record;
-            self.place_reported(mirror, &reports);
+        let writer = record.finish_recovery(&plain);
+        let is_current = writer.is_ok_and(|writer| !self.is_set_aside(mirror, writer));
+        if !is_current || self.lacks_reports() {
+            return;
         }
+        // A resync would overwrite them.
+        for abandoned in self.abandoned_copies(mirror) {
+            let _ = record.retire(abandoned);
+        }
+        mirror.record = record;
+        mirror.chosen_ns = mirror.chosen_ns.max(self.last_stored_choice_ns(mirror));
+        self.place_reported(mirror, &reports);
     }
 
     /// Returns the reason why a volume still waits after a recovery.
@@ -123,7 +137,7 @@ impl WorkState {
                     describe(&copy)
                 )
             }
-            Ok(copy) if mirror.is_set_aside(copy) => format!(
+            Ok(copy) if self.is_set_aside(mirror, copy) => format!(
                 "the cluster was recovered or restored, and cannot tell whether {}, which was set aside, or another one \
                  is current, so choose one with --from NODE",
                 describe(&copy)
@@ -150,17 +164,19 @@ impl WorkState {
             newest.map(|(_, report)| report.header.copy).ok_or_else(absent)
         });
         let plain: Vec<CopyReport> = reports.iter().map(|(_, report)| report.clone()).collect();
-        mirror
-            .record
-            .accept_loss(&plain, chosen.transpose()?)
-            .map_err(|error| {
-                WorkRefused::Conflict(format!(
-                    "{error}: start a node that has a copy, or run: revoada volume restore {}",
-                    mirror.as_arguments()
-                ))
-            })?;
+        let chosen = match chosen {
+            Some(named) => Some(named?),
+            None => self.default_choice(&mirror, &plain)?,
+        };
+        mirror.record.accept_loss(&plain, chosen).map_err(|error| {
+            WorkRefused::Conflict(format!(
+                "{error}: start a node that has a copy, or run: revoada volume restore {}",
+                mirror.as_arguments()
+            ))
+        })?;
         self.place_reported(&mut mirror, &reports);
         (mirror.relocation, mirror.handover_since_ns) = (None, None);
+        self.note_choice(&mut mirror);
         self.end_keeping(&mirror);
         self.write_mirror(mirror);
         Ok(())

@@ -39,6 +39,9 @@ impl WorkState {
                 volume: mirror.volume.clone(),
                 options: mirror.options,
                 converted_from: mirror.converted_from.clone(),
+                chosen_ns: mirror.chosen_ns,
+                // A record that may be old must not overwrite what the copy knows.
+                is_set_aside: copy.duty == CopyDuty::Keep && (!mirror.record.recovering || self.is_kept(mirror)),
             },
             duty,
             users: mirror.users.clone(),

@@ -2,6 +2,7 @@
 
 mod admission;
 mod bindings;
+mod choices;
 mod failures;
 mod moves;
 mod operators;
@@ -191,6 +192,9 @@ impl MirrorBench {
             let (disk, record) = (self.disks.entry(node).or_default(), &order.record);
             if order.duty == CopyDuty::Delete {
                 disk.remove(&order.copy);
+            }
+            if let Some(copy) = disk.get_mut(&order.copy).filter(|_| order.label.is_set_aside) {
+                copy.label = Some(order.label.clone());
             }
             if order.duty != CopyDuty::Serve {
                 continue;

@@ -171,7 +171,7 @@ impl MirrorBench {
     }
 
     /// Makes a cluster whose only copy in sync is on a node that is down. Returns that node, and the one with a stale copy.
-    pub(super) fn without_its_writer() -> (Self, WorkId, WorkId) {
+    fn without_its_writer() -> (Self, WorkId, WorkId) {
         let mut cluster = Self::with_database(3);
         let (writer, standby) = (cluster.writer(), cluster.standby());
         cluster.power_off(standby);

@@ -53,7 +53,7 @@ pub struct RecoverArguments {
     /// Continues with a copy that may lack writes which were acknowledged
     #[arg(long)]
     accept_loss: bool,
-    /// The node whose copy is used [default: the newest copy that can be reached]
+    /// The node whose copy is used [default: the newest copy that can be reached and was not set aside]
     #[arg(long, value_name = "NODE", value_parser = NonEmptyStringValueParser::new())]
     from: Option<String>,
 }
