@@ -24,6 +24,9 @@ pub enum ArchiveError {
     /// The file with this path changed or vanished.
     #[error("{0:?} changed or vanished while the volume was read")]
     Changed(String),
+    /// A file changed before or after its own turn.
+    #[error("files changed while the volume was read, so they may not fit together")]
+    NoInstant,
     /// An entry of the archive is not accepted.
     #[error("the archive's entry {path:?} {reason}")]
     Refused {
@@ -67,7 +70,7 @@ impl From<ArchiveError> for ArchiveFailure {
         let causes = std::iter::successors(error.source(), |cause| (*cause).source());
         Self {
             message: causes.fold(error.to_string(), |text, cause| format!("{text}: {cause}")),
-            is_change: matches!(error, ArchiveError::Changed(_)),
+            is_change: matches!(error, ArchiveError::Changed(_) | ArchiveError::NoInstant),
         }
     }
 }

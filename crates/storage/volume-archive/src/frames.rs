@@ -15,9 +15,16 @@ const END: u8 = b'e';
 const END_BYTES_MAX: u64 = 16 << 10;
 
 /// Makes a frame of each write.
-pub(crate) struct FrameWriter<'a>(pub &'a mut dyn Write);
+pub(crate) struct FrameWriter<'a>(&'a mut dyn Write);
 
-impl FrameWriter<'_> {
+impl<'a> FrameWriter<'a> {
+    /// Writes an empty frame. The receiver waits only a minute for the first one, and a look at all files may take longer.
+    pub fn begin(output: &'a mut dyn Write) -> io::Result<Self> {
+        let mut writer = Self(output);
+        writer.frame(DATA, b"")?;
+        Ok(writer)
+    }
+
     fn frame(&mut self, kind: u8, bytes: &[u8]) -> io::Result<()> {
         let [a, b, c, d] = u32::try_from(bytes.len()).map_err(io::Error::other)?.to_le_bytes();
         self.0.write_all(&[kind, a, b, c, d])?;

@@ -12,6 +12,7 @@ mod entry;
 mod error;
 mod footprint;
 mod frames;
+mod instant;
 mod pack;
 mod reader;
 mod survey;

@@ -23,12 +23,13 @@ use crate::entry::{
     SELINUX_LABEL, times_of,
 };
 use crate::error::{ArchiveError, failed, shown};
+use crate::instant::ChangeTimes;
 use crate::writer::TarWriter;
 
 /// The treatment of files that change while the volume is read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FileChanges {
-    /// The first one is an error.
+    /// Any change is an error, also before or after the file is read. So the archive holds one instant.
     Refused,
     /// They are counted. One that vanishes is left out, and one that shrinks is filled with zeros.
     Allowed,
@@ -62,8 +63,13 @@ pub(crate) fn pack(root: &Path, changes: FileChanges, output: &mut dyn Write) ->
         linked: BTreeMap::new(),
         buffer: vec![0; CHUNK_BYTES],
     };
-    let root = fs::open(root, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty());
-    packer.add(&root.map_err(failed("open", b""))?, b"", 0)?;
+    let times = (changes == FileChanges::Refused)
+        .then(|| ChangeTimes::before_reading(root))
+        .transpose()?;
+    let handle = fs::open(root, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty());
+    packer.add(&handle.map_err(failed("open", b""))?, b"", 0)?;
+    // An archive without its end is not mistaken for a good one.
+    times.map_or(Ok(()), |times| times.confirm(root))?;
     packer.archive.finish().map_err(ArchiveError::Stream)?;
     Ok(ArchiveSummary {
         digest: packer.digest.to_hex(),

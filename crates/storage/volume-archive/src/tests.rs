@@ -263,12 +263,14 @@ fn a_truncated_or_damaged_stream_is_an_error() {
     }
 }
 
-/// Deletes or shortens all files of a folder at its first write.
-struct Meddler<'a>(Option<&'a Path>, Vec<u8>);
+/// Runs a script in a folder when the archive's data begins.
+struct Meddler<'a>(Option<(&'a Path, &'a str)>, Vec<u8>);
 
 impl Write for Meddler<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.take().map(|root| run(root, "truncate -s 5 *; rm *"));
+        if let Some((root, script)) = self.0.take_if(|_| bytes.len() >= 512) {
+            run(root, script);
+        }
         self.1.write(bytes)
     }
 
@@ -285,7 +287,7 @@ fn a_file_that_shrinks_or_vanishes_is_an_error_unless_changes_are_allowed() {
         for name in ["a", "b"] {
             fs::write(source.join(name), vec![1; 1 << 20]).unwrap();
         }
-        let mut output = Meddler(Some(&source), Vec::new());
+        let mut output = Meddler(Some((source.as_path(), "truncate -s 5 *; rm *")), Vec::new());
         send(&source, changes, &mut output).unwrap();
         let mut stream = &output.1[..];
         let mut frames = FrameReader::new(&mut stream);
@@ -296,6 +298,23 @@ fn a_file_that_shrinks_or_vanishes_is_an_error_unless_changes_are_allowed() {
             }
             other => panic!("{other:?}"),
         }
+    }
+}
+
+#[test]
+fn a_change_of_a_file_that_is_not_being_read_is_an_error_and_leaves_the_archive_without_its_end() {
+    let top = TempDir::new().unwrap();
+    let source = folder(&top, "source");
+    fs::write(source.join("large"), vec![1; 1 << 20]).unwrap();
+    run(&source, "mkdir below; echo old > below/small");
+    for script in ["echo new > below/small", "touch below/more"] {
+        let mut output = Meddler(Some((source.as_path(), script)), Vec::new());
+        send(&source, FileChanges::Refused, &mut output).unwrap();
+        let (mut stream, mut archive) = (&output.1[..], Vec::new());
+        let error = FrameReader::new(&mut stream).read_to_end(&mut archive).unwrap_err();
+        assert!(error.downcast::<ArchiveFailure>().unwrap().is_change, "{script}");
+        let imported = import(TempDir::new_in(&top).unwrap().path(), &mut &archive[..]);
+        assert!(matches!(imported, Err(ArchiveError::Truncated)), "{script}");
     }
 }
 

@@ -24,7 +24,7 @@ const COMPRESSORS: [(&[u8], &str); 3] = [
 /// # Errors
 /// `output` cannot be written.
 pub fn send(root: &Path, changes: FileChanges, output: &mut dyn Write) -> io::Result<()> {
-    let mut frames = BufWriter::with_capacity(CHUNK_BYTES, FrameWriter(output));
+    let mut frames = BufWriter::with_capacity(CHUNK_BYTES, FrameWriter::begin(output)?);
     let result = pack(root, changes, &mut frames).map_err(Into::into);
     frames.into_inner().map_err(|error| error.into_error())?.finish(&result)
 }
@@ -37,7 +37,8 @@ pub fn receive(root: &Path, input: &mut dyn Read) -> Result<ArchiveSummary, Arch
     let mut frames = FrameReader::new(input);
     unpack(root, &mut frames)?;
     let original = frames.finish()?;
-    let copy = pack(root, FileChanges::Refused, &mut io::sink())?;
+    // The digest shows any change.
+    let copy = pack(root, FileChanges::Allowed, &mut io::sink())?;
     if copy.digest != original.digest {
         return Err(ArchiveError::Differs);
     }
