@@ -124,7 +124,7 @@ impl AuditedRequest {
             (_, "backup", "list" | "inspect", _) => (Refused, "get", "Backup", ""),
             (_, "backup", "setup", _) => (Always, "setup", "Backup", ""),
             (_, "backup", "password", _) => (Always, "get", "Backup", "password"),
-            (_, "backup", "now", _) => (Always, "create", "Backup", ""),
+            (_, "backup", "now" | "now-job", _) => (Always, "create", "Backup", ""),
             (_, "backup", "restore", _) => (Always, "restore", "Backup", ""),
             (_, "backup", "restore-volume", _) => (Always, "restore", "Volume", ""),
             (_, "ingress", "settings" | "preview", _) => (Refused, "get", "IngressSettings", ""),

@@ -5,6 +5,7 @@
 //! | a volume | `/data` | `backup=ID`, `volume=NAMESPACE/NAME`, `method=…`, `origin=JSON` |
 //! | the images and files | `/content.tar` | `content=DIGEST`; backups with the same content share it |
 //! | the head of a backup | `/cluster.snap`, `/backup.json` | `backup=ID`, `head=JSON`, and `holds=SNAPSHOT` for each part |
+//! | the head of a job's backup | `/backup.json` | the same with `job-head=JSON`, so that 0.8.0 never takes it for a cluster's |
 //!
 //! A snapshot that no head holds belongs to no backup.
 
@@ -15,7 +16,7 @@ use revoada_content::ContentItem;
 use revoada_core::timestamp::Timestamp;
 use revoada_jobs::CopyMethod;
 use revoada_restic::{Restic, ResticSnapshot};
-use revoada_scheduler::{DEFAULT_NAMESPACE, VolumeKey, VolumeOwner, VolumeRecord};
+use revoada_scheduler::{DEFAULT_NAMESPACE, NamespacedName, VolumeKey, VolumeOwner, VolumeRecord};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -57,6 +58,9 @@ pub(crate) struct BackupHead {
     pub cluster_name: String,
     pub is_complete: bool,
     pub bytes: u64,
+    /// The job whose data it holds; none for a backup of the whole cluster.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub job: Option<NamespacedName>,
 }
 
 /// A volume, as its snapshot describes it.
@@ -103,8 +107,10 @@ pub(crate) struct StoredBackup {
 /// The backups of all clusters in a repository.
 #[derive(Debug, Default)]
 pub(crate) struct BackupCatalog {
-    /// The oldest first.
+    /// The backups of whole clusters, the oldest first.
     pub backups: Vec<StoredBackup>,
+    /// The backups of single jobs, the oldest first.
+    pub job_backups: Vec<StoredBackup>,
     /// The ids of all snapshots of this cluster, also of those that belong to no backup.
     pub own_snapshots: Vec<String>,
 }
@@ -155,7 +161,8 @@ impl ClusterTags<'_> {
     }
 
     pub fn of_head(&self, backup: &StoredBackup) -> Vec<String> {
-        let own = [tag("backup", &backup.head.id), json_tag("head", &backup.head)];
+        let name = if backup.head.job.is_some() { "job-head" } else { "head" };
+        let own = [tag("backup", &backup.head.id), json_tag(name, &backup.head)];
         self.with(own.into_iter().chain(backup.parts().map(|part| tag("holds", part))))
     }
 }
@@ -237,7 +244,7 @@ impl BackupCatalog {
         for snapshot in snapshots {
             let is_own = values(snapshot, "cluster").next() == Some(cluster);
             catalog.own_snapshots.extend(is_own.then(|| snapshot.short_id.clone()));
-            let Some(head) = json_value(snapshot, "head") else {
+            let Some(head) = json_value(snapshot, "head").or_else(|| json_value(snapshot, "job-head")) else {
                 continue;
             };
             let mut backup = StoredBackup {
@@ -262,10 +269,32 @@ impl BackupCatalog {
                     backup.content = Some(ContentSnapshot { id, digest });
                 }
             }
-            catalog.backups.push(backup);
+            catalog.add(backup);
         }
         catalog.backups.sort_by_key(|backup| backup.head.time_ms);
+        catalog.job_backups.sort_by_key(|backup| backup.head.time_ms);
         catalog
+    }
+
+    /// Adds a backup as the newest of its kind.
+    pub fn add(&mut self, backup: StoredBackup) {
+        match backup.head.job {
+            None => self.backups.push(backup),
+            Some(_) => self.job_backups.push(backup),
+        }
+    }
+
+    /// Counts the backups of jobs among the others, for an operation that needs no cluster's snapshot.
+    pub fn with_job_backups(mut self) -> Self {
+        self.backups.append(&mut self.job_backups);
+        self.backups.sort_by_key(|backup| backup.head.time_ms);
+        self
+    }
+
+    /// Returns the backups of this cluster and then those of its jobs, each the newest first.
+    pub fn own_with_job_backups(&self) -> impl Iterator<Item = &StoredBackup> {
+        let of_jobs = self.job_backups.iter().rev().filter(|backup| backup.is_own);
+        self.own().chain(of_jobs)
     }
 
     /// Returns the backups of this cluster, the newest first.
@@ -275,6 +304,13 @@ impl BackupCatalog {
 
     /// Returns the error for a choice that no backup fits.
     pub fn none_fits(&self, what: &str, choice: &BackupChoice) -> BackupFailure {
+        if let BackupChoice::Id(id) = choice
+            && self.job_backups.iter().any(|backup| backup.head.id == *id)
+        {
+            let message =
+                format!("the backup {id} holds only the data of one job; `revoada job restore` restores that");
+            return BackupFailure::invalid(message);
+        }
         let when = match choice {
             BackupChoice::Newest => String::new(),
             BackupChoice::Id(id) => format!(" with the id {id:?}"),
@@ -293,6 +329,28 @@ impl BackupCatalog {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_backup_of_a_job_is_none_of_the_cluster() {
+        let snapshot = |(time_ms, job): (u64, Option<&str>)| {
+            let mut backup = StoredBackup::default();
+            (backup.head.id, backup.head.time_ms) = (time_ms.to_string(), time_ms);
+            backup.head.job = job.map(|name| NamespacedName::new("default", name));
+            ResticSnapshot {
+                short_id: format!("h{time_ms}"),
+                tags: ClusterTags("c1").of_head(&backup),
+            }
+        };
+        let snapshots = [(3, Some("shop")), (2, None), (1, Some("shop"))].map(snapshot);
+        // Version 0.8.0 takes every snapshot with this tag for the head of a cluster's backup.
+        assert_eq!(values(&snapshots[0], "head").count(), 0);
+        let catalog = BackupCatalog::of(&snapshots, "c1");
+        assert_eq!(Vec::from_iter(catalog.own().map(|one| one.head.time_ms)), [2]);
+        let refusal = catalog.none_fits("backup", &BackupChoice::Id("3".to_owned()));
+        assert!(refusal.message.contains("revoada job restore"), "{refusal}");
+        let all = catalog.with_job_backups();
+        assert_eq!(Vec::from_iter(all.own().map(|one| one.head.time_ms)), [3, 2, 1]);
+    }
 
     #[test]
     fn tags_give_back_the_backup_and_a_snapshot_that_no_head_holds_is_in_none() {

@@ -14,6 +14,7 @@ mod cluster_restore;
 mod content;
 mod error;
 mod health;
+mod job_backup;
 mod listing;
 mod locks;
 mod messages;

@@ -5,13 +5,14 @@ use revoada_restic::ResticRepository;
 use crate::catalog::{BackupCatalog, StoredBackup, volume_label};
 use crate::node::BackupNode;
 use crate::records::BackupRecords;
-use crate::{BackupFailure, BackupList, BackupReport, BackupSelection, ListedBackup};
+use crate::{BackupChoice, BackupFailure, BackupList, BackupReport, BackupSelection, ListedBackup};
 
 fn listed(backup: &StoredBackup) -> ListedBackup {
     ListedBackup {
         id: backup.head.id.clone(),
         time: backup.time(),
         cluster: backup.head.cluster_name.clone(),
+        job: backup.head.job.clone(),
         own: backup.is_own,
         status: backup.condition(),
         volumes: backup
@@ -36,13 +37,14 @@ impl BackupNode {
             .is_some_and(is_own)
             .then_some(records.schedule);
         let now_ms = self.now_ms();
-        let chosen = catalog
-            .backups
-            .iter()
-            .filter(|backup| backup.fits(&selection.at, now_ms));
+        let chosen = |backups: &[StoredBackup]| -> Vec<ListedBackup> {
+            let fitting = backups.iter().filter(|backup| backup.fits(&selection.at, now_ms));
+            fitting.map(listed).collect()
+        };
         Ok(BackupList {
             repository: restic.repository().shown(),
-            items: chosen.map(listed).collect(),
+            items: chosen(&catalog.backups),
+            job_items: chosen(&catalog.job_backups),
             running: schedule
                 .as_ref()
                 .is_some_and(|schedule| schedule.running_since_ms.is_some()),
@@ -55,6 +57,10 @@ impl BackupNode {
         let records = BackupRecords::read(&*self.keyspace).await?;
         let restic = self.restic_for(selection.repository, &records)?;
         let (catalog, now_ms) = (BackupCatalog::read(&restic, &self.cluster).await?, self.now_ms());
+        let catalog = match selection.at {
+            BackupChoice::Id(_) => catalog.with_job_backups(),
+            _ => catalog,
+        };
         let backup = catalog
             .backups
             .iter()

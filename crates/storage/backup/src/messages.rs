@@ -5,6 +5,7 @@
 //! | `setup` | [`SetupRequest`] | [`SetupResult`] |
 //! | `password` | none | the password |
 //! | `now` | none | [`BackupReport`] |
+//! | `now-job` | the [`NamespacedName`] of a job | [`BackupReport`] |
 //! | `list` | [`BackupSelection`] | [`BackupList`] |
 //! | `inspect` | [`BackupSelection`] | [`BackupReport`] |
 //! | `restore` | [`ClusterRestoreRequest`] | [`RestoreOutcome`] |
@@ -12,6 +13,7 @@
 
 use revoada_jobs::CopyMethod;
 use revoada_restic::ResticRepository;
+use revoada_scheduler::NamespacedName;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -173,6 +175,9 @@ pub struct BackupReport {
     pub time: String,
     /// The name of its cluster.
     pub cluster: String,
+    /// The job whose data it holds; none for a backup of the whole cluster.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub job: Option<NamespacedName>,
     /// Its volumes.
     pub volumes: Vec<BackedUpVolume>,
     /// Number of its tags of images.
@@ -210,6 +215,9 @@ pub struct ListedBackup {
     pub time: String,
     /// The name of its cluster.
     pub cluster: String,
+    /// The job whose data it holds; none for a backup of the whole cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub job: Option<NamespacedName>,
     /// This cluster has made it.
     pub own: bool,
     /// Its state.
@@ -243,8 +251,11 @@ pub struct LastAttempt {
 pub struct BackupList {
     /// The repository's address, without credentials.
     pub repository: String,
-    /// The backups, the oldest first.
+    /// The backups of whole clusters, the oldest first.
     pub items: Vec<ListedBackup>,
+    /// The backups of single jobs, the oldest first.
+    #[serde(default)]
+    pub job_items: Vec<ListedBackup>,
     /// The settings, if it is the cluster's own repository.
     pub policy: Option<BackupPolicy>,
     /// The cluster's last attempt, if it is its own repository.

@@ -1,8 +1,8 @@
 //! The choice of the snapshots that stay in the repository.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use revoada_scheduler::VolumeKey;
+use revoada_scheduler::{NamespacedName, VolumeKey};
 
 use crate::BackupRetention;
 use crate::catalog::StoredBackup;
@@ -14,9 +14,25 @@ type PeriodOf = fn(&StoredBackup) -> String;
 
 /// Returns the snapshots that stay. `backups` are those of one cluster, the newest first, and `volumes` its present volumes.
 ///
+/// The backups of the whole cluster are one series, and those of each job another. No series pushes a backup of another out.
+pub(crate) fn kept_snapshots<'a>(
+    backups: &[&'a StoredBackup],
+    keep: BackupRetention,
+    volumes: &BTreeSet<VolumeKey>,
+) -> BTreeSet<&'a str> {
+    let mut series: BTreeMap<Option<&NamespacedName>, Vec<&'a StoredBackup>> = BTreeMap::new();
+    for &backup in backups {
+        series.entry(backup.head.job.as_ref()).or_default().push(backup);
+    }
+    let kept = series.values().flat_map(|one| kept_of_series(one, keep, volumes));
+    kept.collect()
+}
+
+/// Returns the snapshots of one series that stay.
+///
 /// Each rule is applied to the complete backups, so that a series of failures never pushes one out. It is applied to all
 /// backups too, so that one failing volume does not cost the others their history.
-pub(crate) fn kept_snapshots<'a>(
+fn kept_of_series<'a>(
     backups: &[&'a StoredBackup],
     keep: BackupRetention,
     volumes: &BTreeSet<VolumeKey>,
@@ -118,6 +134,18 @@ mod tests {
         assert_eq!(kept(&backups, [0, 3, 0, 0], &[]), "h743 h744 h772");
         assert_eq!(kept(&backups, [1, 0, 9, 0], &[]), "h744 h772 h95 h96");
         assert_eq!(kept(&backups, [1, 0, 0, 9], &[]), "h743 h772");
+    }
+
+    #[test]
+    fn the_cluster_and_each_job_keep_their_own_backups() {
+        let of_job = |(hour, job): (u64, Option<&str>)| {
+            let mut one = backup(hour, true, &[("db", 1)]);
+            one.head.job = job.map(|name| NamespacedName::new("default", name));
+            one
+        };
+        let (shop, blog) = (Some("shop"), Some("blog"));
+        let backups = [(1, blog), (2, None), (3, None), (4, shop), (5, shop)].map(of_job);
+        assert_eq!(kept(&backups, [1, 0, 0, 0], &[]), "db@1:1 db@1:3 db@1:5 h1 h3 h5");
     }
 
     #[test]

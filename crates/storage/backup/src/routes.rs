@@ -34,10 +34,11 @@ const PREFIX: &str = "/backup/";
 const OPERATION: &str = "/backup/operation/";
 /// The path of a [`NodeProbe`](crate::node_probe::NodeProbe).
 pub(crate) const PROBE: &str = "/backup/probe";
-const OPERATIONS: [&str; 7] = [
+const OPERATIONS: [&str; 8] = [
     "setup",
     "password",
     "now",
+    "now-job",
     "list",
     "inspect",
     "restore",
@@ -193,7 +194,8 @@ async fn run(
     Ok(match operation {
         "setup" => json!(Box::pin(node.set_up(term, parse(body)?, progress)).await?),
         "password" => json!(BackupRecords::read(&*node.keyspace).await?.own_repository()?.password),
-        "now" => json!(Box::pin(node.back_up(term, progress)).await?),
+        "now" => json!(Box::pin(node.back_up(term, None, progress)).await?),
+        "now-job" => json!(Box::pin(node.back_up_job(term, parse(body)?, progress)).await?),
         "list" => json!(Box::pin(node.list(parse(body)?)).await?),
         "inspect" => json!(Box::pin(node.inspect(parse(body)?)).await?),
         "restore" => json!(Box::pin(node.restore_cluster(term, parse(body)?, progress)).await?),

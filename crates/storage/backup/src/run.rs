@@ -10,7 +10,7 @@ use revoada_core::error::ErrorKind;
 use revoada_net::random::random_bytes;
 use revoada_node::leadership::LeaderTerm;
 use revoada_restic::{BackupRun, DESTINATION_FULL, Restic, ResticFault, ResticLauncher};
-use revoada_scheduler::{JobRecord, VolumeCommand, VolumeKey, VolumeRecord, VolumeStatus, WorkCommand};
+use revoada_scheduler::{JobRecord, NamespacedName, VolumeCommand, VolumeKey, VolumeRecord, VolumeStatus, WorkCommand};
 use revoada_store::verify_snapshot;
 use revoada_system::task;
 use tokio::runtime::Handle;
@@ -20,6 +20,7 @@ use crate::catalog::{
     SNAPSHOT_FILE, StoredBackup,
 };
 use crate::error::to_json;
+use crate::job_backup::holds_volume;
 use crate::node::{BackupNode, ProgressReporter};
 use crate::node_probe::NodeProbe;
 use crate::records::{BackupRecords, BackupSchedule};
@@ -59,11 +60,18 @@ struct BackupAttempt<'a> {
     /// The repository, with the snapshots that this attempt has added.
     catalog: BackupCatalog,
     began_ms: u64,
+    /// The job whose data alone it holds.
+    job: Option<&'a NamespacedName>,
 }
 
 impl BackupNode {
-    /// Makes a backup, and records how it went. The caller has the turn.
-    pub async fn back_up(&self, term: &LeaderTerm, progress: &ProgressReporter) -> Result<BackupReport, BackupFailure> {
+    /// Makes a backup of one job, or else of the cluster, and records how it went. The caller has the turn.
+    pub async fn back_up(
+        &self,
+        term: &LeaderTerm,
+        job: Option<&NamespacedName>,
+        progress: &ProgressReporter,
+    ) -> Result<BackupReport, BackupFailure> {
         let writer = BackupRecords::writer(term).await?;
         let records = BackupRecords::read(&*self.keyspace).await?;
         let (repository, mut schedule, began_ms) = (records.own_repository()?, records.schedule, self.now_ms());
@@ -84,10 +92,17 @@ impl BackupNode {
                 schedule: &mut schedule,
                 progress,
                 began_ms,
+                job,
             };
             attempt.run().await
         };
         let outcome = outcome.await;
+        if job.is_some() {
+            // The next backup of the cluster and its health do not depend on it.
+            schedule.running_since_ms = None;
+            schedule.write(&writer).await?;
+            return outcome;
+        }
         let report = outcome.clone().unwrap_or_else(|failure| BackupReport {
             failures: vec![failure.message],
             ..BackupReport::default()
@@ -150,6 +165,7 @@ impl BackupAttempt<'_> {
             ..BackupManifest::default()
         };
         (manifest.report.id, manifest.report.cluster) = (id.clone(), node.cluster_name.clone());
+        manifest.report.job = self.job.cloned();
         let jobs = node.jobs().await?;
         if let Some((leader, state)) = &jobs {
             let volumes = VolumeBackup {
@@ -160,6 +176,7 @@ impl BackupAttempt<'_> {
                 tags: ClusterTags(&node.cluster),
                 pause_max_ms: self.schedule.policy.pause_max_ms,
                 progress: self.progress,
+                job: self.job,
             };
             let stored = volumes.run(&mut manifest.report).await;
             self.catalog.own_snapshots.extend(stored.all);
@@ -177,7 +194,7 @@ impl BackupAttempt<'_> {
         if let Some(((_, before), (_, state))) = jobs.zip(node.jobs().await?) {
             for record in state
                 .all::<VolumeRecord>()
-                .filter(|record| record.status != VolumeStatus::Deleting)
+                .filter(|record| record.status != VolumeStatus::Deleting && holds_volume(self.job, &state, record))
             {
                 if before.get::<VolumeRecord>(&record.key).is_none() {
                     manifest
@@ -189,13 +206,16 @@ impl BackupAttempt<'_> {
             }
             manifest.has_jobs = !manifest.records.is_empty() || state.all::<JobRecord>().len() > 0;
         }
-        manifest.report.bytes += self.write_snapshot(folder.0.join(SNAPSHOT_FILE)).await?;
+        if self.job.is_none() {
+            manifest.report.bytes += self.write_snapshot(folder.0.join(SNAPSHOT_FILE)).await?;
+        }
         backup.head = BackupHead {
             id,
             time_ms: node.now_ms(),
             cluster_name: node.cluster_name.clone(),
             is_complete: manifest.report.failures.is_empty(),
             bytes: manifest.report.bytes,
+            job: self.job.cloned(),
         };
         manifest.report.time = backup.time();
         tokio::fs::write(folder.0.join(MANIFEST_FILE), to_json(&manifest)).await?;
@@ -203,12 +223,12 @@ impl BackupAttempt<'_> {
         self.note_in_records(&backup).await;
         self.catalog.own_snapshots.push(backup.snapshot.clone());
         // It is the newest, even if the clock was set back.
-        self.catalog.backups.push(backup);
+        self.catalog.add(backup);
         Ok(manifest.report)
     }
 
     async fn store_content(&mut self, manifest: &mut BackupManifest) -> Result<Option<ContentSnapshot>, BackupFailure> {
-        let Some(service) = &self.node.parts.content else {
+        let (Some(service), None) = (&self.node.parts.content, self.job) else {
             return Ok(None);
         };
         let items = content::available_items(service, &mut manifest.report.failures).await?;
@@ -265,7 +285,10 @@ impl BackupAttempt<'_> {
             host: &self.node.cluster_name,
             tags: &ClusterTags(&self.node.cluster).of_head(backup),
             parent: None,
-            rest: &["--force", SNAPSHOT_FILE, MANIFEST_FILE],
+            rest: match self.job {
+                None => &["--force", SNAPSHOT_FILE, MANIFEST_FILE],
+                Some(_) => &["--force", MANIFEST_FILE],
+            },
         };
         Ok(self.restic.backup(&launcher, &run)?.saved(&|_| ()).await?.short_id)
     }
@@ -290,7 +313,7 @@ impl BackupAttempt<'_> {
         if let Some((_, state)) = self.node.jobs().await? {
             volumes.extend(state.all::<VolumeRecord>().map(|record| record.key.clone()));
         }
-        let backups: Vec<&StoredBackup> = self.catalog.own().collect();
+        let backups: Vec<&StoredBackup> = self.catalog.own_with_job_backups().collect();
         let kept = retention::kept_snapshots(&backups, self.schedule.policy.keep, &volumes);
         let all = self.catalog.own_snapshots.iter().map(String::as_str);
         let deleted: Vec<&str> = all.filter(|id| !kept.contains(id)).collect();

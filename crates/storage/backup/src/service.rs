@@ -71,7 +71,7 @@ async fn back_up_when_due(node: &BackupNode, term: LeaderTerm) {
             continue;
         };
         let progress = ProgressReporter::default();
-        let outcome = Box::pin(node.back_up(&term, &progress)).await;
+        let outcome = Box::pin(node.back_up(&term, None, &progress)).await;
         drop(turn);
         if outcome.is_err() && is_due() {
             tokio::time::sleep(UNSTORED_PAUSE).await;

@@ -8,10 +8,13 @@ use futures::{StreamExt as _, stream};
 use revoada_core::error::ErrorChain;
 use revoada_jobs::{JobsLeader, NodeBackupEvent, NodeBackupOrder, OrderedVolume, SavedVolume};
 use revoada_restic::ResticRepository;
-use revoada_scheduler::{HostData, VolumeRecord, VolumeStatus, WorkId, WorkNode, WorkNodeStatus, WorkState};
+use revoada_scheduler::{
+    HostData, NamespacedName, VolumeRecord, VolumeStatus, WorkId, WorkNode, WorkNodeStatus, WorkState,
+};
 
 use crate::catalog::{BackupCatalog, ClusterTags, VolumeOrigin, VolumeSnapshot, volume_label};
 use crate::error::to_json;
+use crate::job_backup::{holds_host_data, holds_volume};
 use crate::node::ProgressReporter;
 use crate::routes::{MESSAGE_BYTES_MAX, request_to};
 use crate::{BackedUpVolume, BackupReport};
@@ -28,6 +31,8 @@ pub(crate) struct VolumeBackup<'a> {
     pub tags: ClusterTags<'a>,
     pub pause_max_ms: u64,
     pub progress: &'a ProgressReporter,
+    /// The job whose data alone is backed up.
+    pub job: Option<&'a NamespacedName>,
 }
 
 /// The snapshots that the nodes have stored.
@@ -81,14 +86,14 @@ impl VolumeBackup<'_> {
         let mut by_node: BTreeMap<WorkId, Vec<Arc<VolumeRecord>>> = BTreeMap::new();
         for record in self.state.all::<VolumeRecord>() {
             match obstacle(self.state, record) {
-                _ if record.status == VolumeStatus::Deleting => {}
+                _ if record.status == VolumeStatus::Deleting || !holds_volume(self.job, self.state, record) => {}
                 Some(reason) => report.lacks.push(format!("{}: {reason}", describe(record))),
                 None => by_node.entry(record.key.node).or_default().push(Arc::clone(record)),
             }
         }
-        report
-            .lacks
-            .extend(self.state.host_data().iter().map(describe_host_data));
+        let mut host_data = self.state.host_data();
+        host_data.retain(|data| holds_host_data(self.job, data));
+        report.lacks.extend(host_data.iter().map(describe_host_data));
         let id = report.id.clone();
         let orders: Vec<_> = by_node
             .into_iter()
@@ -127,7 +132,7 @@ impl VolumeBackup<'_> {
     }
 
     fn ordered(&self, backup: &str, record: &VolumeRecord) -> OrderedVolume {
-        let mut earlier = self.catalog.own().flat_map(|backup| &backup.volumes);
+        let mut earlier = self.catalog.own_with_job_backups().flat_map(|backup| &backup.volumes);
         OrderedVolume {
             namespace: record.key.namespace.clone(),
             name: record.key.name.clone(),

@@ -184,7 +184,7 @@ impl BackupNode {
         }
         let records = BackupRecords::read(&*self.keyspace).await?;
         let restic = self.restic_for(request.backup.repository.clone(), &records)?;
-        let catalog = BackupCatalog::read(&restic, &self.cluster).await?;
+        let catalog = BackupCatalog::read(&restic, &self.cluster).await?.with_job_backups();
         let (backup, source) = find_source(&catalog, &request, self.now_ms())?;
         let (_, state) = self.require_jobs().await?;
         let planned = plan(&state, &request, source)?;

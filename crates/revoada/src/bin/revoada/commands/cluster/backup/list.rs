@@ -1,16 +1,40 @@
 //! `backup now`, `backup list` and `backup inspect`.
 
-use revoada_backup::{BackupCondition, BackupList, BackupReport, BackupSelection, CopyMethod};
+use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
+use revoada_backup::{BackupCondition, BackupList, BackupReport, BackupSelection, CopyMethod, ListedBackup};
 use revoada_core::error::ErrorKind;
 use revoada_core::text::{byte_size, counted};
 use revoada_core::timestamp::Timestamp;
+use revoada_scheduler::{DEFAULT_NAMESPACE, NamespacedName};
 
 use super::operation::call;
 use super::repository::{ChosenBackup, RepositoryFlags};
+use crate::commands::apps::job::api::NamedJob;
+use crate::commands::apps::job::tasks;
 use crate::connect::CommandContext;
 use crate::failure::CliError;
 use crate::output::{OutputDevice, TableCell, TextStyle, TextTable};
 use crate::printable::printable;
+
+/// The subject of `backup now`.
+#[derive(Debug, Default, Args)]
+pub struct NowArguments {
+    /// Backs up only the data of this job [default: the whole cluster]
+    #[arg(value_name = "JOB", value_parser = NonEmptyStringValueParser::new())]
+    job: Option<String>,
+    /// Namespace of the job [default: default]
+    #[arg(short = 'n', long, value_name = "NS", requires = "job")]
+    namespace: Option<String>,
+}
+
+/// Returns the name of a job, with `NAMESPACE/` before it unless that is the default one.
+fn job_label(job: &NamespacedName) -> String {
+    match job.namespace.as_str() {
+        DEFAULT_NAMESPACE => printable(&job.name),
+        namespace => printable(&format!("{namespace}/{}", job.name)),
+    }
+}
 
 /// Returns a heading with indented lines; nothing without lines.
 fn section(heading: &str, lines: &[String]) -> String {
@@ -21,8 +45,15 @@ fn section(heading: &str, lines: &[String]) -> String {
         .unwrap_or_default()
 }
 
-pub async fn back_up(context: &CommandContext) -> Result<(), CliError> {
-    let report: BackupReport = call(context, "now", &()).await?;
+pub async fn back_up(context: &CommandContext, arguments: NowArguments) -> Result<(), CliError> {
+    let report: BackupReport = match &arguments.job {
+        None => call(context, "now", &()).await?,
+        Some(name) => {
+            let mut job = NamedJob::new(name, arguments.namespace.as_deref());
+            tasks::resolve(context, &mut job).await?;
+            call(context, "now-job", &NamespacedName::new(job.namespace, job.name)).await?
+        }
+    };
     context
         .out
         .value(&report, || render_report(&report, context.out.device()))?;
@@ -43,13 +74,19 @@ pub async fn inspect(context: &CommandContext, backup: &ChosenBackup) -> Result<
 }
 
 fn render_report(report: &BackupReport, device: OutputDevice) -> String {
+    let volumes = counted(report.volumes.len() as u64, "volume", "volumes");
+    let parts = match &report.job {
+        Some(job) => format!("{volumes} of the job {}", job_label(job)),
+        None => format!(
+            "the snapshot, {volumes}, {} and {}",
+            counted(report.images, "image", "images"),
+            counted(report.files, "pinned file", "pinned files")
+        ),
+    };
     let mut text = format!(
-        "backup {} of {}: the snapshot, {}, {} and {}, {}\n",
+        "backup {} of {}: {parts}, {}\n",
         printable(&report.id),
         printable(&report.time),
-        counted(report.volumes.len() as u64, "volume", "volumes"),
-        counted(report.images, "image", "images"),
-        counted(report.files, "pinned file", "pinned files"),
         byte_size(report.bytes)
     );
     let mut table = TextTable::new(&["NAMESPACE", "VOLUME", "NODE", "SIZE", "SNAPSHOT", "COPIED"]);
@@ -87,19 +124,17 @@ pub async fn list(context: &CommandContext, repository: &RepositoryFlags) -> Res
     context.out.value(&list, || render_list(&list, context.out.device()))
 }
 
-fn render_list(list: &BackupList, device: OutputDevice) -> String {
-    let mut table = TextTable::new(&["ID", "TIME", "CLUSTER", "SIZE", "STATUS", "VOLUMES"]).wrapped();
-    for backup in &list.items {
+/// Returns a table of backups. `subject` is the heading of their clusters or their jobs.
+fn render_backups(backups: &[ListedBackup], subject: &'static str, device: OutputDevice) -> String {
+    let mut table = TextTable::new(&["ID", "TIME", subject, "SIZE", "STATUS", "VOLUMES"]).wrapped();
+    for backup in backups {
         let status = match backup.status {
             BackupCondition::Complete => TableCell::styled("complete", TextStyle::Good),
             BackupCondition::Incomplete => TableCell::styled("incomplete", TextStyle::Bad),
             BackupCondition::Expired => TableCell::styled("expired", TextStyle::Warn),
         };
-        let cluster = if backup.own {
-            backup.cluster.clone()
-        } else {
-            format!("{} (other)", backup.cluster)
-        };
+        let name = backup.job.as_ref().map_or_else(|| backup.cluster.clone(), job_label);
+        let name = if backup.own { name } else { format!("{name} (other)") };
         let volumes = if backup.volumes.is_empty() {
             "-".to_owned()
         } else {
@@ -109,17 +144,24 @@ fn render_list(list: &BackupList, device: OutputDevice) -> String {
         table.row([
             id.into(),
             time.into(),
-            cluster.into(),
+            name.into(),
             byte_size(backup.bytes).into(),
             status,
             volumes.into(),
         ]);
     }
-    let mut text = if list.items.is_empty() {
-        "no backups yet\n".to_owned()
-    } else {
-        table.render(device)
+    table.render(device)
+}
+
+fn render_list(list: &BackupList, device: OutputDevice) -> String {
+    let mut text = match (list.items.is_empty(), list.job_items.is_empty()) {
+        (true, true) => "no backups yet\n".to_owned(),
+        (true, false) => "no backups of the whole cluster yet\n".to_owned(),
+        (false, _) => render_backups(&list.items, "CLUSTER", device),
     };
+    if !list.job_items.is_empty() {
+        text += &format!("\n{}", render_backups(&list.job_items, "JOB", device));
+    }
     text += &format!("\nrepository: {}\n", printable(&list.repository));
     text.extend(
         list.policy

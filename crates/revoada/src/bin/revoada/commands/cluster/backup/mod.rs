@@ -20,6 +20,7 @@ use crate::failure::{CommandExit, CommandOutcome};
 Examples:
   revoada backup setup --repository s3:https://HOST/BUCKET --every 6h
   revoada backup now
+  revoada backup now shop               only the data of the job shop
   revoada backup list
   revoada backup inspect --at 2h
   revoada backup password
@@ -51,9 +52,9 @@ pub struct BackupArguments {
 pub enum BackupSubcommand {
     /// Chooses the repository and the schedule, or changes them
     Setup(setup::SetupArguments),
-    /// Makes a backup, and waits for it
+    /// Makes a backup of the cluster or of one job, and waits for it
     #[command(alias = "run", alias = "create")]
-    Now,
+    Now(list::NowArguments),
     /// Lists the backups in the repository
     List(repository::RepositoryFlags),
     /// Shows what a backup holds, and what it lacks
@@ -69,9 +70,12 @@ pub async fn run(context: &CommandContext, arguments: BackupArguments) -> Comman
         return folder::run(context, to, &arguments.folder).await;
     }
     context.out.must_fit_value()?;
-    match arguments.what.unwrap_or(BackupSubcommand::Now) {
+    match arguments
+        .what
+        .unwrap_or(BackupSubcommand::Now(list::NowArguments::default()))
+    {
         BackupSubcommand::Setup(arguments) => setup::run(context, arguments).await?,
-        BackupSubcommand::Now => list::back_up(context).await?,
+        BackupSubcommand::Now(arguments) => list::back_up(context, arguments).await?,
         BackupSubcommand::List(repository) => list::list(context, &repository).await?,
         BackupSubcommand::Inspect(backup) => list::inspect(context, &backup).await?,
         BackupSubcommand::Restore(arguments) => restore::run(context, &arguments).await?,
