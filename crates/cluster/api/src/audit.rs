@@ -127,6 +127,7 @@ impl AuditedRequest {
             (_, "backup", "now" | "now-job", _) => (Always, "create", "Backup", ""),
             (_, "backup", "restore", _) => (Always, "restore", "Backup", ""),
             (_, "backup", "restore-volume", _) => (Always, "restore", "Volume", ""),
+            (_, "backup", "restore-job", _) => (Always, "restore", "Job", ""),
             (_, "ingress", "settings" | "preview", _) => (Refused, "get", "IngressSettings", ""),
             (false, "ingress", "enable", _) => (Always, "enable", "IngressSettings", ""),
             (false, "ingress", "retry", _) => (Always, "retry", "Certificates", "ingress"),

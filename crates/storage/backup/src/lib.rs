@@ -15,6 +15,8 @@ mod content;
 mod error;
 mod health;
 mod job_backup;
+mod job_restore;
+mod job_restore_plan;
 mod listing;
 mod locks;
 mod messages;

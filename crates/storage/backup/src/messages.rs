@@ -10,6 +10,7 @@
 //! | `inspect` | [`BackupSelection`] | [`BackupReport`] |
 //! | `restore` | [`ClusterRestoreRequest`] | [`RestoreOutcome`] |
 //! | `restore-volume` | [`VolumeRestoreRequest`] | [`RestoreOutcome`] |
+//! | `restore-job` | [`JobRestoreRequest`] | [`RestoreOutcome`] |
 
 use revoada_jobs::CopyMethod;
 use revoada_restic::ResticRepository;
@@ -293,6 +294,18 @@ pub struct VolumeRestoreRequest {
     /// The name of the node that gets it; by default the one that has it.
     pub to: Option<String>,
     /// An existing volume may be replaced.
+    pub may_replace: bool,
+}
+
+/// The restore of all volumes of a job.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct JobRestoreRequest {
+    /// The backup. Only those that hold all volumes that the job had at their time count.
+    pub backup: BackupSelection,
+    /// The job.
+    pub job: NamespacedName,
+    /// The job may be stopped, and its volumes replaced.
     pub may_replace: bool,
 }
 

@@ -34,7 +34,7 @@ const PREFIX: &str = "/backup/";
 const OPERATION: &str = "/backup/operation/";
 /// The path of a [`NodeProbe`](crate::node_probe::NodeProbe).
 pub(crate) const PROBE: &str = "/backup/probe";
-const OPERATIONS: [&str; 8] = [
+const OPERATIONS: [&str; 9] = [
     "setup",
     "password",
     "now",
@@ -43,6 +43,7 @@ const OPERATIONS: [&str; 8] = [
     "inspect",
     "restore",
     "restore-volume",
+    "restore-job",
 ];
 /// The largest request, and the longest wait for it.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 256 << 10;
@@ -200,6 +201,7 @@ async fn run(
         "inspect" => json!(Box::pin(node.inspect(parse(body)?)).await?),
         "restore" => json!(Box::pin(node.restore_cluster(term, parse(body)?, progress)).await?),
         "restore-volume" => json!(Box::pin(node.restore_volume(parse(body)?, progress)).await?),
+        "restore-job" => json!(Box::pin(node.restore_job(parse(body)?, progress)).await?),
         _ => {
             return Err(BackupFailure::new(
                 ErrorKind::Unsupported,

@@ -226,7 +226,8 @@ impl JobPass<'_> {
             return;
         };
         let is_done = matches!(self.version.job.kind, JobType::Batch | JobType::Sysbatch) && job.resource.is_none();
-        if !(self.version.stop || is_done) || self.is_cut_short || allocations.iter().any(|one| one.may_run()) {
+        let is_given_up = (self.version.stop || is_done) && !self.version.is_stopped_by_restore();
+        if !is_given_up || self.is_cut_short || allocations.iter().any(|one| one.may_run()) {
             return;
         }
         let [ended_ns, submit_ns] = [job.status_ns, self.version.submit_ns].map(|ns| self.state.plausible_ns(ns));

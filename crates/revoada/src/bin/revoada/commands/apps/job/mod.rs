@@ -21,6 +21,7 @@ pub mod port_forward;
 mod rebalance;
 pub mod reports;
 mod resource_notes;
+mod restore;
 pub mod rollback;
 pub mod rollout;
 pub mod runners;
@@ -68,6 +69,7 @@ Examples:
   revoada job scale web 3
   revoada job scale shop api 3          the group api of the job shop
   revoada job restart web
+  revoada job restore shop --at 2h      all its volumes, from one backup
   revoada job rebalance web
   revoada job release-data db --node node-2
   revoada job env                       for eval, before `nomad job run`
@@ -133,6 +135,8 @@ pub enum JobSubcommand {
         #[arg(long, value_name = "ID")]
         alloc: Option<String>,
     },
+    /// Brings all volumes of a job back from one backup
+    Restore(restore::JobRestoreArguments),
     /// Spreads replicas over the nodes again, after a machine has returned
     Rebalance(rebalance::RebalanceArguments),
     /// Abandons a job's data on a node, so that the job can start elsewhere
@@ -201,6 +205,7 @@ pub async fn run(context: &CommandContext, mut arguments: JobArguments) -> Comma
         JobSubcommand::Restart { job, group, alloc } => {
             restart(context, &job, group.as_deref(), alloc.as_deref()).await
         }
+        JobSubcommand::Restore(arguments) => Box::pin(restore::run(context, arguments)).await,
         JobSubcommand::Rebalance(arguments) => rebalance::run(context, arguments).await,
         JobSubcommand::ReleaseData(arguments) => release_data(context, &arguments).await,
         JobSubcommand::Env => environment::run(context).await,

@@ -30,7 +30,8 @@ Examples:
 
 After `backup setup`, the cluster backs up its snapshot, all volumes, pushed
 images and pinned files into an encrypted repository. Every trusted node needs
-the program restic. `revoada volume restore` brings back a single volume.
+the program restic. `revoada volume restore` brings back a single volume,
+and `revoada job restore` all volumes of a job.
 
 With --to, the command writes a verified snapshot, which holds no volumes and
 no images, and has secrets in clear text. With --every it runs until Ctrl-C or
