@@ -168,6 +168,7 @@ fn started_by(state: &WorkState, command: &WorkCommand) -> Vec<StartedJob> {
         }
         // These start nothing, or only finish what a permitted request has begun.
         WorkCommand::Deregister { .. }
+        | WorkCommand::CreateCopy(_)
         | WorkCommand::Ingress(_)
         | WorkCommand::Pause { pause: true, .. }
         | WorkCommand::Network(_)

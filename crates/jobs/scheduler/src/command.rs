@@ -23,6 +23,8 @@ pub enum WorkCommand {
         /// The user.
         author: String,
     },
+    /// Stores the copy of a job, stopped, and creates its namespace if that is missing.
+    CreateCopy(super::JobCopy),
     /// Submits an earlier version again.
     Revert {
         /// The job.

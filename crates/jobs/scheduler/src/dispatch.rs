@@ -21,6 +21,7 @@ impl WorkState {
             } => {
                 return Ok(self.deregister(&job, purge, no_shutdown_delay, author));
             }
+            WorkCommand::CreateCopy(copy) => return self.create_copy(copy),
             WorkCommand::Revert {
                 job,
                 version,

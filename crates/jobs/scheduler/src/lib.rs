@@ -66,6 +66,7 @@ pub use volumes::backup_records::*;
 pub use volumes::bound::*;
 pub use volumes::path_survey::{HostPathAnswers, HostPathState, HostPathStates};
 pub use volumes::creation::*;
+pub use volumes::job_copies::{CopiedVolume, JobCopy};
 pub use volumes::records::*;
 pub use volumes::system_paths::is_system_path;
 pub use volumes::transfer_records::*;

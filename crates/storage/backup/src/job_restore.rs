@@ -2,13 +2,17 @@
 //!
 //! Each volume is restored as a single one is. The job is stopped from before the first until after the last, so it never runs on a
 //! mix of old and new volumes. If the restore ends in between, the job stays stopped until another one succeeds.
+//!
+//! A copy gets its volumes first and is stored last, so nobody can start it without them.
 
 use revoada_core::text::{counted, enumerated};
 use revoada_restic::Restic;
-use revoada_scheduler::{NamespacedName, TransferCommand, VolumeRecord, WorkCommand, WorkNode, WorkState};
+use revoada_scheduler::{
+    JobCopy, NamespacedName, TransferCommand, VolumeCommand, VolumeKey, VolumeRecord, WorkCommand, WorkNode, WorkState,
+};
 
 use crate::catalog::{BackupCatalog, StoredBackup};
-use crate::job_restore_plan::{JobVolumePlan, RestoredJob};
+use crate::job_restore_plan::{JobVolumePlan, RestoredJob, record_of};
 use crate::node::{BackupNode, ProgressReporter};
 use crate::records::BackupRecords;
 use crate::volume_backup::describe;
@@ -73,13 +77,26 @@ impl BackupNode {
             state: &state,
             key: &request.job,
         };
+        let copy = request.copy.as_ref().map(|copy| state.plan_copy(job.key, copy));
+        let copy = copy.transpose()?;
         let records = BackupRecords::read(&*self.keyspace).await?;
         let restic = self.restic_for(request.backup.repository.clone(), &records)?;
         let catalog = BackupCatalog::read(&restic, &self.cluster).await?;
         let mut chosen = self.choose_for_job(job, &restic, &catalog, &request.backup.at).await?;
         if let Some(other) = job.other_data(&chosen.plan) {
-            let warning = format!("the backup does not have {other}, whose files stay as they are");
-            chosen.plan.warnings.push(warning);
+            let effect = if copy.is_some() {
+                "so the copy starts without those files"
+            } else {
+                "whose files stay as they are"
+            };
+            chosen
+                .plan
+                .warnings
+                .push(format!("the backup does not have {other}, {effect}"));
+        }
+        if let Some(copy) = copy {
+            let report = self.restore_as_copy(&restic, job, copy, chosen, progress).await?;
+            return Ok(RestoreOutcome::Restored(report));
         }
         self.try_restore(job, &chosen.plan)?;
         if !request.may_replace {
@@ -220,6 +237,46 @@ impl BackupNode {
             report.backup
         );
         Err(BackupFailure::new(failure.kind, message))
+    }
+
+    async fn restore_as_copy(
+        &self,
+        restic: &Restic,
+        job: RestoredJob<'_>,
+        copy: JobCopy,
+        mut chosen: ChosenJobBackup<'_>,
+        progress: &ProgressReporter,
+    ) -> Result<RestoreReport, BackupFailure> {
+        for planned in &mut chosen.plan.volumes {
+            let copied = copy.volume_for(&record_of(&planned.source.origin))?;
+            planned.owner = copied.owner;
+            planned.volume = VolumeKey {
+                namespace: copy.job.namespace.clone(),
+                name: copied.name,
+                node: planned.to,
+            };
+        }
+        let mut report = chosen.report();
+        for path in copy.prepared_variables(job.state) {
+            let warning =
+                format!("the variable {path} exists, so the copy gets its secrets and not those of the original");
+            report.warnings.push(warning);
+        }
+        let create = WorkCommand::CreateCopy(copy);
+        WorkState::clone(job.state).execute(create.clone(), self.now_ms().saturating_mul(1_000_000))?;
+        let mut outcome = self
+            .fill_volumes(restic, &chosen.plan, false, &mut report, progress)
+            .await;
+        if outcome.is_ok() {
+            outcome = self.execute_decided(|_| Some(create)).await.map(drop);
+        }
+        let Err(failure) = outcome else { return Ok(report) };
+        for planned in chosen.plan.volumes.iter().take(report.volumes.len()) {
+            // The scheduler refuses this if the copy was stored after all. Another attempt names a volume that stays.
+            let delete = WorkCommand::Volume(VolumeCommand::Delete(planned.volume.clone()));
+            drop(self.execute_decided(|_| Some(delete)).await);
+        }
+        Err(failure.about("the job was not copied"))
     }
 }
 

@@ -305,6 +305,8 @@ pub struct JobRestoreRequest {
     pub backup: BackupSelection,
     /// The job.
     pub job: NamespacedName,
+    /// The new, stopped job that gets the volumes. The job itself is then left alone.
+    pub copy: Option<NamespacedName>,
     /// The job may be stopped, and its volumes replaced.
     pub may_replace: bool,
 }

@@ -9,7 +9,7 @@ use crate::{
     WorkNode, WorkState,
 };
 
-const JOB_VARIABLES: &str = "nomad/jobs";
+pub(crate) const JOB_VARIABLES: &str = "nomad/jobs";
 
 /// Returns true if a template of the group may ask for services. One that is a file is not known here, and may.
 pub(crate) fn reads_services(group: &TaskGroup) -> bool {
@@ -20,7 +20,7 @@ pub(crate) fn reads_services(group: &TaskGroup) -> bool {
 }
 
 /// Returns the paths of the variables that a group may read. A child also reads those of its parent, as in Nomad.
-fn variable_paths(job: &JobSpec, group: &TaskGroup) -> Vec<String> {
+pub(crate) fn variable_paths(job: &JobSpec, group: &TaskGroup) -> Vec<String> {
     let mut paths = vec![JOB_VARIABLES.to_owned()];
     let is_child = job
         .id

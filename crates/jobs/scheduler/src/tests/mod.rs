@@ -9,6 +9,7 @@ mod exclusive;
 mod global_services;
 mod host_paths;
 mod ingress;
+mod job_copies;
 mod job_restores;
 mod mirrors;
 mod network;

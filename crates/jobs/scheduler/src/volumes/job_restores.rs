@@ -7,11 +7,13 @@ use crate::{JobRecord, JobStatus, JobType, JobVersion, NamespacedName, WorkComma
 
 /// The author of the versions that stop a job for a restore, and start it again.
 const RESTORE_AUTHOR: &str = "job restore";
+/// The author of the versions of a new copy.
+pub(super) const COPY_AUTHOR: &str = "job restore (copy)";
 
 impl JobVersion {
     /// Returns true if a restore has stopped the job. No user has given it up, so it stays whatever its age.
     pub(crate) fn is_stopped_by_restore(&self) -> bool {
-        self.stop && self.author == RESTORE_AUTHOR
+        self.stop && matches!(self.author.as_str(), RESTORE_AUTHOR | COPY_AUTHOR)
     }
 }
 

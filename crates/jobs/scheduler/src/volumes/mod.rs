@@ -9,6 +9,7 @@ pub(crate) mod data_claims;
 pub(crate) mod former_claims;
 pub(crate) mod host_paths;
 pub(crate) mod path_survey;
+pub(crate) mod job_copies;
 pub(crate) mod job_restores;
 pub(crate) mod job_volumes;
 pub(crate) mod placement;

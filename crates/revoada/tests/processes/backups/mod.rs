@@ -3,6 +3,7 @@
 mod databases;
 mod disaster;
 mod failures;
+mod jobs;
 mod volumes;
 
 use std::fs;

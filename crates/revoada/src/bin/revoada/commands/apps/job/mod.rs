@@ -70,6 +70,7 @@ Examples:
   revoada job scale shop api 3          the group api of the job shop
   revoada job restart web
   revoada job restore shop --at 2h      all its volumes, from one backup
+  revoada job restore shop --as test    a stopped copy with new volumes
   revoada job rebalance web
   revoada job release-data db --node node-2
   revoada job env                       for eval, before `nomad job run`
@@ -135,7 +136,7 @@ pub enum JobSubcommand {
         #[arg(long, value_name = "ID")]
         alloc: Option<String>,
     },
-    /// Brings all volumes of a job back from one backup
+    /// Brings all volumes of a job back from one backup, or into a copy
     Restore(restore::JobRestoreArguments),
     /// Spreads replicas over the nodes again, after a machine has returned
     Rebalance(rebalance::RebalanceArguments),
