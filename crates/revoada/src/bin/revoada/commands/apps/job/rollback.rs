@@ -48,7 +48,11 @@ pub async fn run(context: &CommandContext, mut arguments: RollbackArguments, ask
     let job = &arguments.job;
     let versions = KeptVersion::all(context, job).await?;
     let (current, earlier) = versions.split_last().ok_or_else(|| job.missing())?;
-    refuse_job_of_resource(job, current.job.json())?;
+    // The version before a stop has the same job, so the job of a resource does not change by it.
+    let is_before_stop = |target: &KeptVersion| current.job.stop && target.job.version + 1 == current.job.version;
+    if !choose(earlier, current, arguments.version).is_ok_and(is_before_stop) {
+        refuse_job_of_resource(job, current.job.json())?;
+    }
     submit::expect_revision(arguments.if_revision, current.job.job_modify_index)?;
     let target = choose(earlier, current, arguments.version).map_err(|error| {
         error.hint(format!(
