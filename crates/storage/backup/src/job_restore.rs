@@ -12,6 +12,7 @@ use revoada_scheduler::{
 };
 
 use crate::catalog::{BackupCatalog, StoredBackup};
+use crate::job_backup::holds_host_data;
 use crate::job_restore_plan::{JobVolumePlan, RestoredJob, record_of};
 use crate::node::{BackupNode, ProgressReporter};
 use crate::records::BackupRecords;
@@ -97,6 +98,12 @@ impl BackupNode {
         if let Some(copy) = copy {
             let report = self.restore_as_copy(&restic, job, copy, chosen, progress).await?;
             return Ok(RestoreOutcome::Restored(report));
+        }
+        for data in state.host_data() {
+            if holds_host_data(Some(job.key), &data) && data.place != "ephemeral disk" {
+                let warning = format!("{} is no volume, and stays as it is", data.place);
+                chosen.plan.warnings.push(warning);
+            }
         }
         self.try_restore(job, &chosen.plan)?;
         if !request.may_replace {
