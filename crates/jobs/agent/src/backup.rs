@@ -45,7 +45,10 @@ pub(crate) enum VolumeBackupError {
     Dump { task: String, reason: String },
     #[error("cannot pause its containers: {0}")]
     NotPaused(String),
-    #[error("the second pass reached the pause's bound of {0}, and the containers have resumed")]
+    #[error(
+        "the second pass reached the pause's bound of {0}, and the containers have resumed (it loads the index of the whole \
+         repository, and then reads the files that have changed)"
+    )]
     PauseTooLong(humantime::Duration),
     #[error("its files changed during the pause, so a program outside its services writes to it")]
     ChangedInPause,
@@ -93,7 +96,10 @@ pub(crate) async fn back_up_unless_shutting_down(
 /// Backs up the volumes of an order, and sends a result for each.
 async fn back_up(agent: &AgentShared, order: NodeBackupOrder, events: &UnboundedSender<NodeBackupEvent>) {
     match VolumeStore::open(agent, order.repository.clone()).await {
-        Ok(store) => NodeBackup::new(store, &order, events).run().await,
+        Ok(mut store) => {
+            store.restic = store.restic.locking_as(&order.lock_name);
+            NodeBackup::new(store, &order, events).run().await;
+        }
         Err(error) => {
             for volume in 0..order.volumes.len() {
                 let reason = error.to_string();

@@ -7,14 +7,19 @@ use revoada_store::HealthCheck;
 use crate::records::BackupSchedule;
 
 const NAME: &str = "backup";
+/// The beginning of a backup's warning about its deletion of old ones.
+pub(crate) const NOT_DELETED: &str = "old backups were not deleted";
 /// The least time that a backup may take before it is overdue.
 const GRACE_MS_MIN: u64 = 60_000;
 
 /// Returns the problems of a cluster's backups.
 pub(crate) fn problems(schedule: &BackupSchedule, now_ms: u64) -> Vec<HealthCheck> {
-    let has_warnings = schedule.last.as_ref().is_some_and(|last| !last.warnings.is_empty());
-    let warning = "old backups could not be deleted; `revoada backup list` shows the reason";
-    let warning = has_warnings.then(|| HealthCheck::warning(NAME, warning));
+    let warnings = schedule.last.as_ref().map_or(&[][..], |last| last.warnings.as_slice());
+    let warning = match warnings.iter().any(|warning| warning.starts_with(NOT_DELETED)) {
+        true => "old backups could not be deleted; `revoada backup list` shows the reason",
+        false => "the last backup has warnings; `revoada backup list` shows them",
+    };
+    let warning = (!warnings.is_empty()).then(|| HealthCheck::warning(NAME, warning));
     failure(schedule, now_ms).into_iter().chain(warning).collect()
 }
 

@@ -1,60 +1,73 @@
-//! The removal of locks that dead nodes have left in the repository.
+//! The removal of locks that dead processes have left in the repository.
 //!
-//! restic by itself gives up the lock of another machine after 30 minutes, and can otherwise only remove all locks at once. That
-//! is safe while this cluster runs no restic, if each lock is known to be one of its dead processes.
+//! restic can remove only all locks at once. That is safe while this cluster runs no restic, if each lock has expired or is of
+//! one of the cluster's dead processes. Those have the cluster's digest as their host name. The name of a machine proves nothing,
+//! because another cluster may have a machine of the same name.
 
 use revoada_restic::{Restic, ResticLock};
 
 use crate::BackupFailure;
 use crate::node::BackupNode;
-use crate::node_probe::{NodeProbe, ProbeAnswer};
+use crate::node_probe::NodeProbe;
 use crate::records::BackupSchedule;
 
-/// The most by which the clocks of two nodes are taken to differ.
-const CLOCK_SKEW_MS: u64 = 2_000;
+/// The age from which restic counts a lock as stale. A running restic renews its lock every five minutes.
+const EXPIRY_MS: u64 = 30 * 60_000;
+/// The time within which a restic that has lost its lock has a new one.
+pub(crate) const RENEWAL_MS_MAX: u64 = 10 * 60_000;
 /// The most locks that are examined.
-const LOCKS_MAX: usize = 64;
+const LOCKS_MAX: usize = 1_024;
 
-/// Returns true if a machine of the cluster took a lock during an interrupted backup, and no node sees its process.
-fn is_abandoned(lock: &ResticLock, schedule: &BackupSchedule, nodes: &[ProbeAnswer]) -> bool {
-    let Ok(time) = lock.time.parse::<jiff::Timestamp>() else {
-        return false;
-    };
-    let time_ms = u64::try_from(time.as_millisecond()).unwrap_or_default();
-    let mut periods = schedule.interruptions.iter();
-    let is_running = |node: &ProbeAnswer| node.hostname == lock.hostname && node.running.contains(&lock.pid);
-    schedule.hostnames.contains(&lock.hostname)
-        && periods.any(|period| {
-            (period.start().saturating_sub(CLOCK_SKEW_MS)..=period.end() + CLOCK_SKEW_MS).contains(&time_ms)
-        })
-        && !nodes.iter().any(is_running)
+/// The facts that a lock gives about its process.
+#[derive(Debug, PartialEq, Eq)]
+enum LockHolder {
+    /// It has ended.
+    Expired,
+    /// It is of this cluster, whose nodes know whether it runs.
+    Own,
+    /// It may be running anywhere.
+    Unknown,
+}
+
+fn holder_of(lock: &ResticLock, own_name: &str, now_ms: u64) -> LockHolder {
+    let time = lock.time.parse::<jiff::Timestamp>().ok();
+    let time_ms = time.and_then(|time| u64::try_from(time.as_millisecond()).ok());
+    if time_ms.is_some_and(|time_ms| now_ms.saturating_sub(time_ms) > EXPIRY_MS) {
+        LockHolder::Expired
+    } else if lock.hostname == own_name {
+        LockHolder::Own
+    } else {
+        LockHolder::Unknown
+    }
 }
 
 impl BackupNode {
-    /// Removes the locks of dead processes.
-    pub async fn remove_dead_locks(&self, restic: &Restic, schedule: &BackupSchedule) -> Result<(), BackupFailure> {
-        restic.remove_stale_locks().await?;
+    /// Removes the locks if all are of dead processes, and notes the time of that in the schedule.
+    pub async fn remove_dead_locks(&self, restic: &Restic, schedule: &mut BackupSchedule) -> Result<(), BackupFailure> {
         let ids = restic.lock_ids().await?;
         if ids.is_empty() || ids.len() > LOCKS_MAX {
             return Ok(());
         }
-        let mut locks = Vec::new();
+        let mut probe = NodeProbe::default();
         for id in &ids {
             // A lock that has vanished was removed or renewed by its process.
             let Ok(lock) = restic.lock(id).await else { return Ok(()) };
-            locks.push(lock);
+            match holder_of(&lock, restic.lock_name(), self.now_ms()) {
+                LockHolder::Expired => {}
+                LockHolder::Own => probe.processes.push(lock.pid),
+                LockHolder::Unknown => return Ok(()),
+            }
         }
-        let probe = NodeProbe {
-            processes: locks.iter().map(|lock| lock.pid).collect(),
-            ..NodeProbe::default()
-        };
-        let nodes = self.probe_nodes(&probe).await.into_iter();
-        let nodes: Vec<ProbeAnswer> = nodes.filter_map(|node| node.answer.ok()).collect();
-        if locks.iter().all(|lock| is_abandoned(lock, schedule, &nodes)) && restic.lock_ids().await? == ids {
+        let nodes = self.probe_nodes(&probe).await;
+        let is_running = nodes
+            .iter()
+            .any(|node| node.answer.as_ref().is_ok_and(|answer| !answer.running.is_empty()));
+        if !is_running && restic.lock_ids().await? == ids {
             tracing::info!(
                 count = ids.len(),
-                "removing the locks that dead nodes have left in the repository"
+                "removing the locks that dead processes have left in the repository"
             );
+            schedule.unlocked_ms = Some(self.now_ms());
             restic.remove_all_locks().await?;
         }
         Ok(())
@@ -66,27 +79,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_lock_of_a_dead_process_of_an_interrupted_backup_is_abandoned() {
-        let mut schedule = BackupSchedule::default();
-        schedule.hostnames.extend(["alive", "dead"].map(str::to_owned));
-        schedule.begin(60_000);
-        schedule.begin(120_000);
-        let nodes = [ProbeAnswer {
-            hostname: "alive".to_owned(),
-            running: vec![7],
-            ..ProbeAnswer::default()
-        }];
-        let judge = |(hostname, pid, time): (&str, u32, &str)| {
+    fn the_lock_of_another_host_name_counts_as_live_for_half_an_hour() {
+        let holder = |(hostname, time): (&str, &str)| {
             let (hostname, time) = (hostname.to_owned(), format!("1970-01-01T01:{time}.5+01:00"));
-            is_abandoned(&ResticLock { time, hostname, pid }, &schedule, &nodes)
+            holder_of(&ResticLock { time, hostname, pid: 7 }, "revoada-c1", 40 * 60_000)
         };
         let locks = [
-            ("dead", 7, "01:30"),
-            ("alive", 8, "01:30"),
-            ("alive", 7, "01:30"),
-            ("laptop", 7, "01:30"),
-            ("dead", 7, "03:00"),
+            ("revoada-c1", "39:00"),
+            ("revoada-c2", "39:00"),
+            ("node-1", "11:00"),
+            ("node-1", "09:00"),
+            ("node-1", "later"),
         ];
-        assert_eq!(locks.map(judge), [true, true, false, false, false]);
+        let (own, unknown) = (LockHolder::Own, || LockHolder::Unknown);
+        assert_eq!(
+            locks.map(holder),
+            [own, unknown(), unknown(), LockHolder::Expired, unknown()]
+        );
     }
 }

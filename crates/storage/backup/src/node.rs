@@ -92,7 +92,8 @@ impl BackupNode {
 
     pub fn restic(&self, repository: ResticRepository) -> Result<Restic, BackupFailure> {
         let found = Restic::find(repository, &self.parts.folder.join("cache"));
-        found.map_err(|error| BackupFailure::from(error).about(&self.name_of(self.rpc.me())))
+        let found = found.map_err(|error| BackupFailure::from(error).about(&self.name_of(self.rpc.me())))?;
+        Ok(found.locking_as(&format!("revoada-{}", self.cluster)))
     }
 
     pub fn name_of(&self, node: revoada_attest::NodeId) -> String {

@@ -41,8 +41,6 @@ pub(crate) struct NodeProbe {
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct ProbeAnswer {
-    /// The name of its machine, as restic writes it into locks.
-    pub hostname: String,
     pub repository_id: String,
     pub running: Vec<u32>,
 }
@@ -55,10 +53,7 @@ pub(crate) struct ProbedNode {
 
 impl BackupNode {
     pub async fn answer_probe(&self, probe: NodeProbe) -> Result<ProbeAnswer, BackupFailure> {
-        let mut answer = ProbeAnswer {
-            hostname: rustix::system::uname().nodename().to_string_lossy().into_owned(),
-            ..ProbeAnswer::default()
-        };
+        let mut answer = ProbeAnswer::default();
         let restic = |repository| Restic::find(repository, &self.parts.folder.join("cache"));
         if probe.needs_restic {
             restic(ResticRepository::default())?;

@@ -1,8 +1,5 @@
 //! The keys of backups in the keyspace. No snapshot holds them, and only the leader writes them.
 
-use std::collections::BTreeSet;
-use std::ops::RangeInclusive;
-
 use revoada_core::error::ErrorKind;
 use revoada_core::keyspace::{KeyRange, KeyspaceView, TxnOp};
 use revoada_node::leadership::{LeaderTerm, TermWriter};
@@ -27,8 +24,6 @@ const WRITER: &[u8] = b"\0backup/writer";
 const RETRY_MS_MIN: u64 = 60_000;
 /// The most lines of each list of an attempt that are stored.
 const LINES_KEPT: usize = 100;
-/// The most periods that may have left locks.
-const INTERRUPTIONS_KEPT: usize = 8;
 
 /// The settings of backups, and how they have gone.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,10 +39,9 @@ pub(crate) struct BackupSchedule {
     pub failures: u32,
     /// The start of an attempt that has not ended.
     pub running_since_ms: Option<u64>,
-    /// The last attempts during which a restic of this cluster may have died.
-    pub interruptions: Vec<RangeInclusive<u64>>,
-    /// The host names of the nodes during those attempts and the last one.
-    pub hostnames: BTreeSet<String>,
+    /// The time at which locks were last removed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unlocked_ms: Option<u64>,
     /// Backups were deleted, and their data is still in the repository.
     pub needs_prune: bool,
     /// The time at which such data was last deleted.
@@ -68,22 +62,9 @@ impl BackupSchedule {
         every_ms > 0 && now_ms.checked_sub(since_ms).is_none_or(|age_ms| age_ms >= pause_ms)
     }
 
-    /// Records the start of an attempt.
-    pub fn begin(&mut self, now_ms: u64) {
-        if let Some(former_ms) = self.running_since_ms.replace(now_ms) {
-            self.note_interruption(former_ms..=now_ms);
-        }
-    }
-
-    pub fn note_interruption(&mut self, period: RangeInclusive<u64>) {
-        self.interruptions.push(period);
-        self.interruptions
-            .drain(..self.interruptions.len().saturating_sub(INTERRUPTIONS_KEPT));
-    }
-
     /// Records the end of an attempt.
     pub fn end(&mut self, mut attempt: LastAttempt) {
-        for lines in [&mut attempt.lacks, &mut attempt.failures] {
+        for lines in [&mut attempt.lacks, &mut attempt.failures, &mut attempt.warnings] {
             let more = lines.split_off(LINES_KEPT.min(lines.len())).len();
             lines.extend((more > 0).then(|| format!("and {more} more")));
         }

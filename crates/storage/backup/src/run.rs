@@ -20,9 +20,10 @@ use crate::catalog::{
     SNAPSHOT_FILE, StoredBackup,
 };
 use crate::error::to_json;
+use crate::health::NOT_DELETED;
 use crate::job_backup::holds_volume;
+use crate::locks::RENEWAL_MS_MAX;
 use crate::node::{BackupNode, ProgressReporter};
-use crate::node_probe::NodeProbe;
 use crate::records::{BackupRecords, BackupSchedule};
 use crate::volume_backup::{VolumeBackup, describe};
 use crate::{BackupFailure, BackupReport, LastAttempt, content, retention};
@@ -59,7 +60,6 @@ struct BackupAttempt<'a> {
     progress: &'a ProgressReporter,
     /// The repository, with the snapshots that this attempt has added.
     catalog: BackupCatalog,
-    began_ms: u64,
     /// The job whose data alone it holds.
     job: Option<&'a NamespacedName>,
 }
@@ -75,13 +75,7 @@ impl BackupNode {
         let writer = BackupRecords::writer(term).await?;
         let records = BackupRecords::read(&*self.keyspace).await?;
         let (repository, mut schedule, began_ms) = (records.own_repository()?, records.schedule, self.now_ms());
-        schedule.begin(began_ms);
-        if schedule.interruptions.is_empty() {
-            schedule.hostnames.clear();
-        }
-        for node in self.probe_nodes(&NodeProbe::default()).await {
-            schedule.hostnames.extend(node.answer.map(|answer| answer.hostname));
-        }
+        schedule.running_since_ms = Some(began_ms);
         schedule.write(&writer).await?;
         let outcome = async {
             let restic = self.restic(repository)?;
@@ -91,7 +85,6 @@ impl BackupNode {
                 restic,
                 schedule: &mut schedule,
                 progress,
-                began_ms,
                 job,
             };
             attempt.run().await
@@ -132,11 +125,6 @@ impl BackupAttempt<'_> {
             self.node.remove_dead_locks(&self.restic, self.schedule).await?;
             outcome = Box::pin(self.store()).await;
         }
-        if is_locked(&outcome) {
-            return outcome;
-        } else if !outcome.as_ref().is_ok_and(|report| report.failures.is_empty()) {
-            self.schedule.note_interruption(self.began_ms..=self.node.now_ms());
-        }
         // Deleting may be what a full repository needs.
         let is_full = match &outcome {
             Ok(report) => report.failures.iter().any(|failure| failure.contains(DESTINATION_FULL)),
@@ -145,9 +133,7 @@ impl BackupAttempt<'_> {
         if outcome.is_ok() || is_full {
             let deleted = Box::pin(self.delete_old(is_full)).await;
             if let (Ok(report), Err(failure)) = (&mut outcome, deleted) {
-                report
-                    .warnings
-                    .push(failure.about("old backups were not deleted").message);
+                report.warnings.push(failure.about(NOT_DELETED).message);
             }
         }
         outcome
@@ -171,7 +157,7 @@ impl BackupAttempt<'_> {
             let volumes = VolumeBackup {
                 leader,
                 state,
-                repository: self.restic.repository(),
+                restic: &self.restic,
                 catalog: &self.catalog,
                 tags: ClusterTags(&node.cluster),
                 pause_max_ms: self.schedule.policy.pause_max_ms,
@@ -326,7 +312,13 @@ impl BackupAttempt<'_> {
         }
         self.schedule.needs_prune |= backups.iter().any(|backup| deleted.contains(&backup.snapshot.as_str()));
         let now_ms = self.node.now_ms();
-        if is_full || (self.schedule.needs_prune && now_ms.abs_diff(self.schedule.pruned_ms) >= PRUNE_INTERVAL_MS) {
+        let is_due = self.schedule.needs_prune && now_ms.abs_diff(self.schedule.pruned_ms) >= PRUNE_INTERVAL_MS;
+        // A backup that began just as the locks were removed has lost its own, and a prune would delete its data.
+        let is_safe = self
+            .schedule
+            .unlocked_ms
+            .is_none_or(|time_ms| now_ms.abs_diff(time_ms) >= RENEWAL_MS_MAX);
+        if (is_full || is_due) && is_safe {
             self.restic.prune().await?;
             (self.schedule.needs_prune, self.schedule.pruned_ms) = (false, now_ms);
         }

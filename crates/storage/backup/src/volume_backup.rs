@@ -7,7 +7,7 @@ use std::sync::Arc;
 use futures::{StreamExt as _, stream};
 use revoada_core::error::ErrorChain;
 use revoada_jobs::{JobsLeader, NodeBackupEvent, NodeBackupOrder, OrderedVolume, SavedVolume};
-use revoada_restic::ResticRepository;
+use revoada_restic::Restic;
 use revoada_scheduler::{
     HostData, NamespacedName, VolumeRecord, VolumeStatus, WorkId, WorkNode, WorkNodeStatus, WorkState,
 };
@@ -26,7 +26,7 @@ const NODES_AT_ONCE: usize = 8;
 pub(crate) struct VolumeBackup<'a> {
     pub leader: &'a JobsLeader,
     pub state: &'a WorkState,
-    pub repository: &'a ResticRepository,
+    pub restic: &'a Restic,
     pub catalog: &'a BackupCatalog,
     pub tags: ClusterTags<'a>,
     pub pause_max_ms: u64,
@@ -63,6 +63,16 @@ fn obstacle(state: &WorkState, record: &VolumeRecord) -> Option<&'static str> {
         _ if state.is_left_out_of_backups(record) => Some("its services have opted out"),
         _ => None,
     }
+}
+
+/// Returns a warning if a pause has taken more than three quarters of its bound.
+fn long_pause(subject: &str, paused_ms: u64, pause_max_ms: u64) -> Option<String> {
+    (paused_ms > pause_max_ms / 4 * 3).then(|| {
+        format!(
+            "the pause for {subject} took {paused_ms} ms of at most {pause_max_ms} ms, and it grows with the repository; raise \
+             the bound with `revoada backup setup --max-pause`"
+        )
+    })
 }
 
 fn describe_host_data(data: &HostData) -> String {
@@ -117,6 +127,9 @@ impl VolumeBackup<'_> {
                     method: saved.method,
                 });
                 report.bytes += saved.bytes;
+                report
+                    .warnings
+                    .extend(long_pause(&describe(&record), saved.paused_ms, self.pause_max_ms));
                 report.volumes.push(BackedUpVolume {
                     namespace: record.key.namespace.clone(),
                     name: record.key.name.clone(),
@@ -147,7 +160,8 @@ impl VolumeBackup<'_> {
 
     async fn on_node(&self, backup: &str, node: WorkId, records: Vec<Arc<VolumeRecord>>) -> NodeOutcome {
         let order = NodeBackupOrder {
-            repository: self.repository.clone(),
+            repository: self.restic.repository().clone(),
+            lock_name: self.restic.lock_name().to_owned(),
             pause_max_ms: self.pause_max_ms,
             volumes: records.iter().map(|record| self.ordered(backup, record)).collect(),
         };
@@ -208,5 +222,16 @@ impl VolumeBackup<'_> {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pause_near_its_bound_gets_a_warning() {
+        let is_long = |paused_ms| long_pause("the volume db", paused_ms, 8_000).is_some();
+        assert_eq!([0, 6_000, 6_001].map(is_long), [false, false, true]);
     }
 }

@@ -37,7 +37,7 @@ pub struct ResticSnapshot {
 pub struct ResticLock {
     /// The time of its creation or renewal, in RFC 3339.
     pub time: String,
-    /// The machine of its process.
+    /// The host name that its process had.
     pub hostname: String,
     /// Its process.
     pub pid: u32,
@@ -214,13 +214,10 @@ impl Restic {
         parse(&self.ask(&["cat", "lock", "--no-lock", id]).await?)
     }
 
-    /// Removes the locks that restic counts as stale: those of dead processes of this machine, and those that are older than
-    /// 30 minutes.
-    pub async fn remove_stale_locks(&self) -> Result<(), ResticError> {
-        self.ask(&["unlock"]).await.map(drop)
-    }
-
     /// Removes all locks, also those of running processes.
+    ///
+    /// Without the option, restic would look for the process of each lock that has this machine's host name, by sending it
+    /// SIGHUP. That hits an unrelated process, or takes the live lock of a namesake for stale.
     pub async fn remove_all_locks(&self) -> Result<(), ResticError> {
         self.ask(&["unlock", "--remove-all"]).await.map(drop)
     }

@@ -96,6 +96,8 @@ pub(crate) struct ErrorOutput {
     pub is_full: bool,
     /// A file could not be read for another reason than that it has vanished.
     pub has_unreadable_files: bool,
+    /// The report of a file of the repository that could not be deleted. Some versions exit with 0 after it.
+    pub undeleted: Option<String>,
 }
 
 fn mentions(text: &str, phrases: &[&str]) -> bool {
@@ -119,6 +121,8 @@ impl ErrorOutput {
         } else if text.contains("returned error, retrying") {
             self.retries += 1;
             self.is_full |= mentions(&text, &FULL);
+        } else if text.contains("unable to remove") && text.contains("from the repository") {
+            self.undeleted = Some(text.clone());
         }
         // The frames of Go's stack traces say nothing to a user.
         let is_frame = |line: &str| line.starts_with(['\t', ' ']) || !line.contains(' ');
@@ -146,6 +150,11 @@ impl ErrorOutput {
             (ResticFault::Locked, format!("{}; {remedy}", shown(line)))
         } else if let Some(line) = find(&FULL) {
             (ResticFault::Full, format!("{DESTINATION_FULL}: {}", shown(line)))
+        } else if let Some(line) = &self.undeleted {
+            (
+                ResticFault::Other,
+                format!("the repository {location} does not allow deletions: {}", shown(line)),
+            )
         } else if let Some(line) = find(&[
             "unable to open config file",
             "unable to open repo",
@@ -225,6 +234,20 @@ mod tests {
             let error = read(text).into_error(&ResticRepository::default(), "");
             assert_eq!(error.fault, expected, "{text}");
         }
+    }
+
+    #[test]
+    fn a_file_that_stays_in_the_repository_is_a_failure() {
+        let line = "unable to remove snapshot/1f from the repository";
+        let output = read(&format!(
+            "Remove(<snapshot/1f>) returned error, retrying after 1s: 403 Forbidden\n{line}"
+        ));
+        assert_eq!(output.undeleted.as_deref(), Some(line));
+        let message = output.into_error(&ResticRepository::default(), "").message;
+        assert!(
+            message.ends_with(&format!("does not allow deletions: {line}")),
+            "{message}"
+        );
     }
 
     #[test]

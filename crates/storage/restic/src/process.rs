@@ -10,8 +10,10 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use revoada_supervise::reservation::{Demotion, Tenant};
+use revoada_system::helper::unshare;
 use revoada_system::search_path::find_program;
 use rustix::process::{Pid, Signal};
+use rustix::thread::UnshareFlags;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
 use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command};
 use tokio::task::JoinHandle;
@@ -26,7 +28,7 @@ const INHERITED: &str = "ALL_PROXY HOME HTTP_PROXY HTTPS_PROXY NO_PROXY PATH SSH
 const INTERRUPT_TIME: Duration = Duration::from_secs(20);
 /// The most bytes of a line of error output that are read at once.
 const ERROR_LINE_BYTES_MAX: u64 = 16 << 10;
-/// restic's exit code for a snapshot that lacks files.
+/// The exit code of `restic backup` for a snapshot that lacks files. Other commands have it for other failures.
 const INCOMPLETE: i32 = 3;
 
 /// The program, for one repository.
@@ -35,6 +37,8 @@ pub struct Restic {
     program: PathBuf,
     repository: ResticRepository,
     cache: PathBuf,
+    /// The host name in its locks; empty for that of the machine.
+    lock_name: String,
 }
 
 /// A command that prepares something, and then executes the command that follows its arguments.
@@ -58,6 +62,7 @@ pub struct ResticProcess {
     /// Ends at the end of the error output, or with true when waiting longer would not help.
     errors: JoinHandle<(ErrorOutput, bool)>,
     repository: ResticRepository,
+    is_backup: bool,
 }
 
 impl Restic {
@@ -78,7 +83,22 @@ impl Restic {
             program,
             repository,
             cache: cache.to_owned(),
+            lock_name: String::new(),
         })
+    }
+
+    /// Makes its locks have this host name, which restic takes from its UTS namespace. A process that may not create one
+    /// keeps the name of its machine.
+    pub fn locking_as(self, name: &str) -> Self {
+        Self {
+            lock_name: name.to_owned(),
+            ..self
+        }
+    }
+
+    /// Returns the name of [`Self::locking_as`].
+    pub fn lock_name(&self) -> &str {
+        &self.lock_name
     }
 
     /// Returns its repository.
@@ -118,10 +138,14 @@ impl Restic {
             .stdout(Stdio::piped())
             .stderr(Stdio::piped());
         Demotion::of(Tenant::Expendable).apply_to(command.as_std_mut());
-        // SAFETY: between fork and exec the closure makes two system calls, and neither allocates nor locks.
+        let lock_name = self.lock_name.clone();
+        // SAFETY: between fork and exec the closure makes only system calls, and neither allocates nor locks.
         #[allow(unsafe_code, reason = "the standard library has no safe way to start a session")]
         unsafe {
-            command.pre_exec(|| {
+            command.pre_exec(move || {
+                if !lock_name.is_empty() && unshare(UnshareFlags::NEWUTS).is_ok() {
+                    rustix::system::sethostname(lock_name.as_bytes()).ok();
+                }
                 // Without a terminal, ssh fails where it would ask.
                 rustix::process::setsid()?;
                 Ok(rustix::process::set_parent_process_death_signal(Some(Signal::INT))?)
@@ -137,6 +161,7 @@ impl Restic {
             output: BufReader::new(output),
             errors: tokio::spawn(read_errors(errors, retries_max)),
             repository: self.repository.clone(),
+            is_backup: arguments.first() == Some(&"backup"),
         })
     }
 }
@@ -192,9 +217,9 @@ impl ResticProcess {
         };
         let status = child.wait().await.map_err(cannot_run)?;
         match status.code() {
-            Some(0) => Ok(()),
-            Some(INCOMPLETE) if !errors.has_unreadable_files => Ok(()),
-            Some(INCOMPLETE) => Err(ResticError {
+            Some(0) if errors.undeleted.is_none() => Ok(()),
+            Some(INCOMPLETE) if self.is_backup && !errors.has_unreadable_files => Ok(()),
+            Some(INCOMPLETE) if self.is_backup => Err(ResticError {
                 fault: ResticFault::UnreadableFiles,
                 ..errors.into_error(&self.repository, "some files cannot be read")
             }),

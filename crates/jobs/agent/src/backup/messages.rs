@@ -9,6 +9,9 @@ use serde::{Deserialize, Serialize};
 pub struct NodeBackupOrder {
     /// The repository.
     pub repository: ResticRepository,
+    /// The host name in restic's locks, by which the leader knows those of its cluster.
+    #[serde(default)]
+    pub lock_name: String,
     /// The bound of each pause.
     pub pause_max_ms: u64,
     /// The volumes.

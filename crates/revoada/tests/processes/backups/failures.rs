@@ -64,6 +64,7 @@ async fn a_pause_ends_at_its_bound_and_with_its_node_whose_lock_stops_no_later_b
     let owners = format!("for id in $(ls repository/locks); do {lock} cat lock --no-lock $id; done");
     host.prints(&owners, &format!("\"pid\": {}", host.does("cat held").trim()))
         .await;
+    host.prints(&owners, "\"hostname\": \"revoada-").await;
     assert_eq!(host.does(PAUSED), "paused: 1\n");
     host.does("kill -STOP $(cat held); kill -KILL $(head -1 node/node.pid)");
     host.prints(PAUSED, "paused: 0").await;
