@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | `setup` | [`SetupRequest`] | [`SetupResult`] |
 //! | `password` | none | the password |
+//! | `passwords` | none | a list of [`RepositoryPassword`] |
 //! | `now` | none | [`BackupReport`] |
 //! | `now-job` | the [`NamespacedName`] of a job | [`BackupReport`] |
 //! | `list` | [`BackupSelection`] | [`BackupList`] |
@@ -119,6 +120,17 @@ pub struct SetupResult {
     pub nodes: Vec<String>,
     /// The other settings.
     pub policy: BackupPolicy,
+}
+
+/// The password of a repository that the cluster uses, or has used.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct RepositoryPassword {
+    /// The repository's address, without credentials.
+    pub repository: String,
+    /// The password.
+    pub password: String,
+    /// Backups go there now.
+    pub current: bool,
 }
 
 /// A way to name a backup.

@@ -9,12 +9,14 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::error::to_json;
-use crate::{BackupFailure, BackupPolicy, LastAttempt};
+use crate::{BackupFailure, BackupPolicy, LastAttempt, RepositoryPassword};
 
 /// The repository with its credentials.
 const REPOSITORY: &[u8] = b"\0backup/repository";
 /// A generated password, until a setup has succeeded with it. A setup that fails may have created its repository.
 const NEW_PASSWORD: &[u8] = b"\0backup/new-password";
+/// The addresses and passwords of former repositories, the oldest first.
+const FORMER: &[u8] = b"\0backup/former-repositories";
 /// The [`BackupSchedule`].
 const SCHEDULE: &[u8] = b"\0backup/schedule";
 /// The fence of the leader that may write them.
@@ -89,9 +91,12 @@ impl BackupSchedule {
 }
 
 /// All records.
+#[derive(Default)]
 pub(crate) struct BackupRecords {
     /// None before the first setup.
     pub repository: Option<ResticRepository>,
+    /// The repositories of earlier setups, the oldest first, without the credentials of their servers.
+    pub former: Vec<ResticRepository>,
     pub new_password: Option<String>,
     pub schedule: BackupSchedule,
 }
@@ -124,6 +129,7 @@ impl BackupRecords {
         let view = keyspace.view(Consistency::Linearizable).await?;
         Ok(Self {
             repository: decode(&view, REPOSITORY)?,
+            former: decode(&view, FORMER)?.unwrap_or_default(),
             new_password: decode(&view, NEW_PASSWORD)?,
             schedule: decode(&view, SCHEDULE)?.unwrap_or_default(),
         })
@@ -135,18 +141,58 @@ impl BackupRecords {
         self.repository.clone().ok_or_else(|| BackupFailure::invalid(message))
     }
 
+    /// Fills in the credentials that a user has left out: the password that the address had last, or else the present one. The
+    /// keys of a server never go to another address.
+    pub fn keep_credentials(&self, named: &mut ResticRepository) {
+        let own = self.repository.as_ref();
+        let mut newest_first = own.into_iter().chain(self.former.iter().rev());
+        let same = newest_first.find(|stored| stored.location == named.location);
+        if let (true, Some(stored)) = (named.password.is_empty(), same.or(own)) {
+            named.password.clone_from(&stored.password);
+        }
+        if let (true, Some(stored)) = (named.environment.is_empty(), same) {
+            named.environment.clone_from(&stored.environment);
+        }
+    }
+
+    /// Returns the former repositories once `next` has replaced the present one.
+    fn former_with(&self, next: Option<&ResticRepository>) -> Vec<ResticRepository> {
+        let mut former = self.former.clone();
+        former.extend(self.repository.iter().map(|own| ResticRepository {
+            location: own.location.clone(),
+            password: own.password.clone(),
+            ..ResticRepository::default()
+        }));
+        former.retain(|one| next.is_none_or(|next| (&next.location, &next.password) != (&one.location, &one.password)));
+        former
+    }
+
+    /// Returns the passwords of all repositories, the present one last.
+    pub fn passwords(&self) -> Vec<RepositoryPassword> {
+        let former = self.former.iter().map(|one| (one, false));
+        let all = former.chain(self.repository.iter().map(|own| (own, true)));
+        let shown = all.map(|(repository, current)| RepositoryPassword {
+            repository: repository.shown(),
+            password: repository.password.clone(),
+            current,
+        });
+        shown.collect()
+    }
+
     pub async fn write_new_password(writer: &TermWriter, password: &str) -> Result<(), BackupFailure> {
         write(writer, vec![TxnOp::put(NEW_PASSWORD, to_json(&password))]).await
     }
 
     /// Stores the result of a setup.
     pub async fn write_setup(
+        &self,
         writer: &TermWriter,
         repository: &ResticRepository,
         schedule: &BackupSchedule,
     ) -> Result<(), BackupFailure> {
         let operations = vec![
             TxnOp::put(REPOSITORY, to_json(repository)),
+            TxnOp::put(FORMER, to_json(&self.former_with(Some(repository)))),
             TxnOp::put(SCHEDULE, to_json(schedule)),
             TxnOp::delete(KeyRange::One(NEW_PASSWORD.into())),
         ];
@@ -157,6 +203,36 @@ impl BackupRecords {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_setup_forgets_a_password_and_no_key_goes_to_another_address() {
+        let at = |location: &str, password: &str| ResticRepository {
+            location: location.to_owned(),
+            password: password.to_owned(),
+            ..ResticRepository::default()
+        };
+        let mut records = BackupRecords::default();
+        for (location, password) in [
+            ("/a", "1"),
+            ("/b", "2"),
+            ("/b", "3"),
+            ("/a", "1"),
+            ("/a", "1"),
+            ("/c", "4"),
+        ] {
+            let mut next = at(location, password);
+            next.environment.insert("KEY".to_owned(), "k".to_owned());
+            records.former = records.former_with(Some(&next));
+            records.repository = Some(next);
+        }
+        assert_eq!(records.former, [at("/b", "2"), at("/b", "3"), at("/a", "1")]);
+        let filled = ["/a", "/b", "/c", "/new"].map(|location| {
+            let mut named = at(location, "");
+            records.keep_credentials(&mut named);
+            format!("{} {}", named.password, named.environment.len())
+        });
+        assert_eq!(filled, ["1 0", "3 0", "4 1", "4 0"]);
+    }
 
     #[test]
     fn backups_are_due_at_the_interval_and_sooner_after_failures() {

@@ -34,9 +34,10 @@ const PREFIX: &str = "/backup/";
 const OPERATION: &str = "/backup/operation/";
 /// The path of a [`NodeProbe`](crate::node_probe::NodeProbe).
 pub(crate) const PROBE: &str = "/backup/probe";
-const OPERATIONS: [&str; 9] = [
+const OPERATIONS: &[&str] = &[
     "setup",
     "password",
+    "passwords",
     "now",
     "now-job",
     "list",
@@ -188,12 +189,13 @@ async fn run(
     progress: &ProgressReporter,
 ) -> Result<Value, BackupFailure> {
     let _turn = match operation {
-        "password" | "list" | "inspect" => None,
+        "password" | "passwords" | "list" | "inspect" => None,
         _ => Some(node.take_turn(progress).await),
     };
     progress.step("opening the repository");
     Ok(match operation {
         "setup" => json!(Box::pin(node.set_up(term, parse(body)?, progress)).await?),
+        "passwords" => json!(BackupRecords::read(&*node.keyspace).await?.passwords()),
         "password" => json!(BackupRecords::read(&*node.keyspace).await?.own_repository()?.password),
         "now" => json!(Box::pin(node.back_up(term, None, progress)).await?),
         "now-job" => json!(Box::pin(node.back_up_job(term, parse(body)?, progress)).await?),

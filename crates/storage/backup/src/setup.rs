@@ -44,16 +44,6 @@ pub(crate) fn validate(repository: &ResticRepository) -> Result<(), BackupFailur
     Err(BackupFailure::invalid(problem))
 }
 
-/// Fills in the credentials that a user has left out. The keys of a server never go to another address.
-pub(crate) fn keep_credentials(named: &mut ResticRepository, stored: &ResticRepository) {
-    if named.password.is_empty() {
-        named.password.clone_from(&stored.password);
-    }
-    if named.environment.is_empty() && named.location == stored.location {
-        named.environment.clone_from(&stored.environment);
-    }
-}
-
 fn policy_of(request: &SetupRequest, former: &BackupPolicy) -> Result<BackupPolicy, BackupFailure> {
     let policy = BackupPolicy {
         every_ms: request.every_ms.unwrap_or(former.every_ms),
@@ -96,9 +86,7 @@ impl BackupNode {
             return self.restic(records.own_repository()?);
         }
         validate(&named)?;
-        if let Some(own) = &records.repository {
-            keep_credentials(&mut named, own);
-        }
+        records.keep_credentials(&mut named);
         if named.password.is_empty() {
             let message = "the repository's password is missing: set RESTIC_PASSWORD, or pass --password-file";
             return Err(BackupFailure::invalid(message));
@@ -122,12 +110,13 @@ impl BackupNode {
         }
         validate(&repository)?;
         let has_given_password = !repository.password.is_empty();
-        if let Some(stored) = &records.repository {
-            keep_credentials(&mut repository, stored);
-        }
+        records.keep_credentials(&mut repository);
         let mut new_password = None;
         if repository.password.is_empty() {
-            repository.password = records.new_password.unwrap_or(hex::encode(random_bytes::<24>()?));
+            repository.password = records
+                .new_password
+                .clone()
+                .unwrap_or(hex::encode(random_bytes::<24>()?));
             BackupRecords::write_new_password(&writer, &repository.password).await?;
             new_password = Some(repository.password.clone());
         }
@@ -139,17 +128,18 @@ impl BackupNode {
         let is_same = !created
             && records
                 .repository
+                .as_ref()
                 .is_some_and(|stored| stored.location == repository.location);
         let schedule = BackupSchedule {
             policy: policy.clone(),
             set_up_ms: self.now_ms(),
             ..if is_same {
-                records.schedule
+                records.schedule.clone()
             } else {
                 BackupSchedule::default()
             }
         };
-        BackupRecords::write_setup(&writer, &repository, &schedule).await?;
+        records.write_setup(&writer, &repository, &schedule).await?;
         Ok(SetupResult {
             repository: repository.shown(),
             created,

@@ -58,4 +58,11 @@ async fn two_volumes_of_a_service_are_backed_up_at_one_instant_and_restored() {
          revoada --dir node audit; revoada --dir node events; revoada --dir node logs node/node-1",
     );
     assert!(readable.contains("Backup") && !readable.contains(password));
+
+    host.does("RESTIC_PASSWORD=another revoada --dir node backup setup --repository second");
+    assert_eq!(
+        host.json("backup list --repository repository")["items"][0]["id"],
+        backup["id"]
+    );
+    assert_eq!(host.json("backup password --all")["items"][0]["password"], password);
 }

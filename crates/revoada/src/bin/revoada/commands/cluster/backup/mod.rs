@@ -63,7 +63,11 @@ pub enum BackupSubcommand {
     /// Restores everything, usually on a new cluster
     Restore(restore::RestoreArguments),
     /// Prints the password of the repository
-    Password,
+    Password {
+        /// Lists the passwords of former repositories too
+        #[arg(long)]
+        all: bool,
+    },
 }
 
 pub async fn run(context: &CommandContext, arguments: BackupArguments) -> CommandOutcome {
@@ -80,7 +84,8 @@ pub async fn run(context: &CommandContext, arguments: BackupArguments) -> Comman
         BackupSubcommand::List(repository) => list::list(context, &repository).await?,
         BackupSubcommand::Inspect(backup) => list::inspect(context, &backup).await?,
         BackupSubcommand::Restore(arguments) => restore::run(context, &arguments).await?,
-        BackupSubcommand::Password => setup::print_password(context).await?,
+        BackupSubcommand::Password { all: false } => setup::print_password(context).await?,
+        BackupSubcommand::Password { all: true } => setup::print_passwords(context).await?,
     }
     Ok(CommandExit::Done)
 }

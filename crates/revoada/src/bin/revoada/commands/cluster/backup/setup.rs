@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use revoada_backup::{BackupPolicy, BackupRetention, SetupRequest, SetupResult};
+use revoada_backup::{BackupPolicy, BackupRetention, RepositoryPassword, SetupRequest, SetupResult};
 use revoada_core::text::enumerated;
 use revoada_core::timestamp::milliseconds;
 use serde_json::json;
@@ -106,4 +106,16 @@ pub async fn print_password(context: &CommandContext) -> Result<(), CliError> {
     context
         .out
         .value(&json!({ "password": password }), || format!("{password}\n"))
+}
+
+pub async fn print_passwords(context: &CommandContext) -> Result<(), CliError> {
+    let items: Vec<RepositoryPassword> = call(context, "passwords", &()).await?;
+    // No table, whose cells may be cut.
+    let line = |one: &RepositoryPassword| {
+        let state = if one.current { "current" } else { "former" };
+        format!("{} ({state}): {}\n", printable(&one.repository), one.password)
+    };
+    context.out.value(&json!({ "items": items }), || {
+        items.iter().map(line).collect::<String>()
+    })
 }
