@@ -8,7 +8,8 @@
 use revoada_core::text::{counted, enumerated};
 use revoada_restic::Restic;
 use revoada_scheduler::{
-    JobCopy, NamespacedName, TransferCommand, VolumeCommand, VolumeKey, VolumeRecord, WorkCommand, WorkNode, WorkState,
+    HostData, JobCopy, NamespacedName, TransferCommand, VolumeCommand, VolumeKey, VolumeRecord, WorkCommand, WorkNode,
+    WorkState,
 };
 
 use crate::catalog::{BackupCatalog, StoredBackup};
@@ -100,7 +101,7 @@ impl BackupNode {
             return Ok(RestoreOutcome::Restored(report));
         }
         for data in state.host_data() {
-            if holds_host_data(Some(job.key), &data) && data.place != "ephemeral disk" {
+            if holds_host_data(Some(job.key), &data) && data.place != HostData::STICKY_DISK {
                 let warning = format!("{} is no volume, and stays as it is", data.place);
                 chosen.plan.warnings.push(warning);
             }

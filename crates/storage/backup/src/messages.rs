@@ -142,7 +142,7 @@ pub enum BackupChoice {
     Newest,
     /// The newest one that is at least so old.
     AgeMs(u64),
-    /// The newest one that was complete at this time, in milliseconds since 1970.
+    /// The newest one that had ended at this time, in milliseconds since 1970.
     TimeMs(u64),
     /// The one with this id.
     Id(String),
@@ -199,7 +199,7 @@ pub struct BackupReport {
     pub files: u64,
     /// The size of all its data, before compression and deduplication.
     pub bytes: u64,
-    /// The data that it cannot hold, such as host paths, each with the reason.
+    /// The data that it leaves out, because that has opted out or no job needs it, each with the reason.
     pub lacks: Vec<String>,
     /// The data that it should hold and does not, each with the reason.
     pub failures: Vec<String>,
@@ -211,9 +211,9 @@ pub struct BackupReport {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum BackupCondition {
-    /// Nothing has failed.
+    /// It holds all data of the stored jobs that has not opted out.
     Complete,
-    /// A volume, an image or a file has failed.
+    /// It lacks some of that data, an image or a file.
     Incomplete,
     /// It has expired, and stays only with the volumes of which it is the newest backup.
     Expired,

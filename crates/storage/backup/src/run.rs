@@ -25,7 +25,7 @@ use crate::job_backup::holds_volume;
 use crate::locks::RENEWAL_MS_MAX;
 use crate::node::{BackupNode, ProgressReporter};
 use crate::records::{BackupRecords, BackupSchedule};
-use crate::volume_backup::{VolumeBackup, describe};
+use crate::volume_backup::{AWAITS_UPGRADE, VolumeBackup, note_lacking};
 use crate::{BackupFailure, BackupReport, LastAttempt, content, retention};
 
 /// The shortest time between two prunes, which rewrite parts of the repository.
@@ -104,12 +104,17 @@ impl BackupNode {
             None => tracing::info!(id = report.id, volumes = report.volumes.len(), "a backup was made"),
             Some(reason) => tracing::warn!(reason, "the backup failed"),
         }
+        // Another attempt would not help, and an operator waits for `health` between the nodes of an upgrade.
+        let (awaited, failures): (Vec<String>, Vec<String>) = report
+            .failures
+            .into_iter()
+            .partition(|failure| failure.ends_with(AWAITS_UPGRADE));
         schedule.end(LastAttempt {
             began_ms,
             ended_ms: self.now_ms(),
             lacks: report.lacks,
-            failures: report.failures,
-            warnings: report.warnings,
+            failures,
+            warnings: [report.warnings, awaited].concat(),
         });
         schedule.write(&writer).await?;
         outcome
@@ -182,11 +187,11 @@ impl BackupAttempt<'_> {
                 .all::<VolumeRecord>()
                 .filter(|record| record.status != VolumeStatus::Deleting && holds_volume(self.job, &state, record))
             {
-                if before.get::<VolumeRecord>(&record.key).is_none() {
-                    manifest
-                        .report
-                        .lacks
-                        .push(format!("{}: it came there during the backup", describe(record)));
+                let has_moved = backup.volumes.iter().any(|held| {
+                    held.origin.is_named_as(&record.key) && state.get::<VolumeRecord>(&held.origin.key).is_none()
+                });
+                if before.get::<VolumeRecord>(&record.key).is_none() && !has_moved {
+                    note_lacking(&mut manifest.report, &state, record, "it came there during the backup");
                 }
                 manifest.records.push(VolumeRecord::clone(record));
             }

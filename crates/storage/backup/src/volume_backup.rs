@@ -21,6 +21,8 @@ use crate::{BackedUpVolume, BackupReport};
 
 /// The most nodes that back up their volumes at a time.
 const NODES_AT_ONCE: usize = 8;
+/// The reason why a backup lacks data that nodes of 0.8.0 cannot store.
+pub(crate) const AWAITS_UPGRADE: &str = "it is backed up once the upgrade is finished: run `revoada upgrade finish`";
 
 /// The backup of all volumes of a cluster.
 pub(crate) struct VolumeBackup<'a> {
@@ -57,12 +59,24 @@ pub(crate) fn describe(record: &VolumeRecord) -> String {
 /// Returns the reason why no backup can hold a volume.
 fn obstacle(state: &WorkState, record: &VolumeRecord) -> Option<&'static str> {
     match state.get::<WorkNode>(&record.key.node).filter(|node| !node.purged) {
-        None => Some("its node was removed"),
-        Some(node) if !node.trusted => Some("its node is untrusted, and never gets the repository's credentials"),
-        _ if record.missing => Some("its node's engine does not have it"),
         _ if state.is_left_out_of_backups(record) => Some("its services have opted out"),
+        None => Some("its node was removed; restore it with `revoada volume restore`, or see `revoada job status`"),
+        Some(node) if !node.trusted && state.is_upgrading() => Some(AWAITS_UPGRADE),
+        Some(node) if !node.trusted => Some("its node is untrusted, and never gets the repository's credentials"),
+        _ if record.missing => Some(
+            "its node's engine does not have it; restore it with `revoada volume restore`, or see `revoada job status`",
+        ),
         _ => None,
     }
+}
+
+/// Adds a volume that a backup does not hold to its report. It makes the backup incomplete if it is needed.
+pub(crate) fn note_lacking(report: &mut BackupReport, state: &WorkState, record: &VolumeRecord, reason: &str) {
+    let lines = match state.is_needed_in_backups(record) {
+        true => &mut report.failures,
+        false => &mut report.lacks,
+    };
+    lines.push(format!("{}: {reason}", describe(record)));
 }
 
 /// Returns a warning if a pause has taken more than three quarters of its bound.
@@ -81,13 +95,14 @@ fn describe_host_data(data: &HostData) -> String {
         job,
         group,
         place,
+        ..
     } = data;
     let what = match place.as_str() {
-        "ephemeral disk" => "the sticky disk".to_owned(),
+        HostData::STICKY_DISK => "the sticky disk".to_owned(),
         path if path.starts_with(['/', '$']) => format!("the host path {path}"),
         name => format!("the host volume {name}"),
     };
-    format!("{what} of {job}/{group} in the namespace {namespace}: only volumes are backed up")
+    format!("{what} of {job}/{group} in the namespace {namespace}")
 }
 
 impl VolumeBackup<'_> {
@@ -97,13 +112,20 @@ impl VolumeBackup<'_> {
         for record in self.state.all::<VolumeRecord>() {
             match obstacle(self.state, record) {
                 _ if record.status == VolumeStatus::Deleting || !holds_volume(self.job, self.state, record) => {}
-                Some(reason) => report.lacks.push(format!("{}: {reason}", describe(record))),
+                Some(reason) => note_lacking(report, self.state, record, reason),
                 None => by_node.entry(record.key.node).or_default().push(Arc::clone(record)),
             }
         }
         let mut host_data = self.state.host_data();
         host_data.retain(|data| holds_host_data(self.job, data));
-        report.lacks.extend(host_data.iter().map(describe_host_data));
+        for data in &host_data {
+            let (lines, reason) = match (data.is_left_out, self.state.is_upgrading()) {
+                (true, _) => (&mut report.lacks, "it counts as opted out"),
+                (false, true) => (&mut report.failures, AWAITS_UPGRADE),
+                (false, false) => (&mut report.failures, "only volumes are backed up"),
+            };
+            lines.push(format!("{}: {reason}", describe_host_data(data)));
+        }
         let id = report.id.clone();
         let orders: Vec<_> = by_node
             .into_iter()
@@ -116,6 +138,11 @@ impl VolumeBackup<'_> {
             for (record, result) in outcome.volumes {
                 let saved = match result {
                     Ok(saved) => saved,
+                    // A user has given it up, and its node may be gone for good.
+                    Err(reason) if record.status == VolumeStatus::Released => {
+                        note_lacking(report, self.state, &record, &reason);
+                        continue;
+                    }
                     Err(reason) => {
                         report.failures.push(format!("{}: {reason}", describe(&record)));
                         continue;

@@ -272,3 +272,28 @@ impl BackupNode {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::BackupChoice;
+
+    #[test]
+    fn a_time_means_the_newest_backup_that_has_the_volume_also_if_that_is_incomplete() {
+        let mut catalog = BackupCatalog::default();
+        for (time_ms, name, is_complete) in [(10, "db", true), (20, "db", false), (30, "web", true), (40, "db", true)] {
+            let (mut backup, mut volume) = (StoredBackup::default(), VolumeSnapshot::default());
+            volume.origin.key.name = name.to_owned();
+            (backup.head.time_ms, backup.head.is_complete) = (time_ms, is_complete);
+            backup.volumes.push(volume);
+            catalog.add(backup);
+        }
+        let mut request = VolumeRestoreRequest {
+            name: "db".to_owned(),
+            ..VolumeRestoreRequest::default()
+        };
+        request.backup.at = BackupChoice::AgeMs(65);
+        let found = find_source(&catalog, &request, 100);
+        assert_eq!(found.ok().map(|(backup, _)| backup.head.time_ms), Some(20));
+    }
+}

@@ -37,6 +37,23 @@ fn a_volume_is_left_out_only_if_its_service_says_so() {
 }
 
 #[test]
+fn a_backup_needs_a_volume_until_its_job_opts_out_or_gives_it_up() {
+    let mut bench = SchedulerBench::new(1);
+    database(&mut bench, &json!({META_BACKUP: "skip"}));
+    assert!(!bench.state.is_needed_in_backups(&record(&bench)));
+
+    let mut bench = SchedulerBench::new(1);
+    let node = database(&mut bench, &json!({}));
+    bench.send(WorkCommand::PurgeNode(node));
+    assert!(bench.state.is_needed_in_backups(&record(&bench)));
+    let released = VolumeRecord {
+        status: VolumeStatus::Released,
+        ..(*record(&bench)).clone()
+    };
+    assert!(!bench.state.is_needed_in_backups(&released));
+}
+
+#[test]
 fn a_service_of_a_restored_snapshot_goes_to_its_restored_volume_on_a_node_that_joins_later() {
     let mut bench = SchedulerBench::new(2);
     let former = database(&mut bench, &json!({}));

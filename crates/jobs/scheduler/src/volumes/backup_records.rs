@@ -58,4 +58,11 @@ pub struct HostData {
     pub group: String,
     /// A path of the node, the name of a host volume, or `ephemeral disk`.
     pub place: String,
+    /// It has opted out of backups, as a sticky disk always has.
+    pub is_left_out: bool,
+}
+
+impl HostData {
+    /// The place of a sticky disk.
+    pub const STICKY_DISK: &'static str = "ephemeral disk";
 }

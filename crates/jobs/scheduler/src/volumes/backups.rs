@@ -3,22 +3,36 @@
 use super::commands::GroupMounts;
 use super::data_claims::{NAMED_VOLUME, volumes_of};
 use crate::{
-    BackupMethod, HostData, JobRecord, RestoredVolume, VolumeKey, VolumeRecord, VolumeStatus, WorkNode, WorkState,
+    BackupMethod, HostData, JobRecord, JobSpec, RestoredVolume, TaskGroup, VolumeKey, VolumeRecord, VolumeStatus,
+    WorkNode, WorkState,
 };
+
+/// Returns true if all tasks of a group have opted out of backups.
+fn opts_out(job: &JobSpec, group: &TaskGroup) -> bool {
+    let mut methods = group.tasks.iter().map(|task| BackupMethod::of(job, group, task));
+    methods.all(|method| method == BackupMethod::Skip)
+}
 
 impl WorkState {
     /// Returns true if stored jobs use a volume, and all of them have opted out of backups.
     pub fn is_left_out_of_backups(&self, volume: &VolumeRecord) -> bool {
         let mut users = self.mounts_in(&volume.key.namespace);
         users.retain(|group| group.uses(volume));
-        let opts_out = |GroupMounts { job, group, .. }: &GroupMounts<'_>| {
-            let mut methods = group.tasks.iter().map(|task| BackupMethod::of(job, group, task));
-            methods.all(|method| method == BackupMethod::Skip)
-        };
-        !users.is_empty() && users.iter().all(opts_out)
+        !users.is_empty() && users.iter().all(|user| opts_out(user.job, user.group))
     }
 
-    /// Returns the places outside volumes to which stored jobs write. No backup holds them.
+    /// Returns true if a backup without a volume is incomplete: a stored job or a PersistentVolume needs it, and has not opted out.
+    pub fn is_needed_in_backups(&self, volume: &VolumeRecord) -> bool {
+        let is_removed = self.get::<WorkNode>(&volume.key.node).is_none_or(|node| node.purged);
+        // A global service never returns to a node that was removed.
+        let needs =
+            |user: &GroupMounts<'_>| user.uses(volume) && !(is_removed && user.job.is_per_node(&user.group.name));
+        volume.status == VolumeStatus::Active
+            && (self.binding_of(volume).is_some() || self.mounts_in(&volume.key.namespace).iter().any(needs))
+            && !self.is_left_out_of_backups(volume)
+    }
+
+    /// Returns the places outside volumes to which stored jobs write.
     pub fn host_data(&self) -> Vec<HostData> {
         let mut found = Vec::new();
         let jobs = self.all::<JobRecord>().filter_map(|job| self.newest_version(&job.key));
@@ -30,6 +44,7 @@ impl WorkState {
                     namespace: job.namespace.clone(),
                     job: job.id.clone(),
                     group: group.name.clone(),
+                    is_left_out: place == HostData::STICKY_DISK || opts_out(job, group),
                     place,
                 }));
             }
