@@ -28,7 +28,7 @@ use tokio::runtime::Handle;
 
 use crate::catalog::{BackupCatalog, SNAPSHOT_FILE, StoredBackup, VolumeOrigin, VolumeSnapshot};
 use crate::node::{BackupNode, ProgressReporter};
-use crate::records::BackupRecords;
+use crate::records::{BackupAbsence, BackupRecords};
 use crate::run::HeadFolder;
 use crate::volume_backup::describe;
 use crate::volume_restore::{PlannedVolume, files_of, no_node, possible_nodes, warnings_of};
@@ -294,6 +294,10 @@ impl BackupNode {
                 copy: transfer.target.clone(),
             });
         }
+        if records.repository.is_none() {
+            let writer = BackupRecords::writer(term).await?;
+            writer.commit(vec![BackupAbsence::Restored.record()]).await?;
+        }
         progress.step("restoring the cluster's snapshot");
         report.users = self
             .restore_snapshot(term, file, &places, request.with_users || !present.has_users)
@@ -303,7 +307,8 @@ impl BackupNode {
         report
             .warnings
             .extend((present.has_users && !request.with_users).then(|| kept.to_owned()));
-        let unprotected = "this cluster makes no backups until you run `revoada backup setup`";
+        let unprotected =
+            "this cluster makes no backups, and `revoada health` fails, until you run `revoada backup setup`";
         report
             .warnings
             .extend(records.repository.is_none().then(|| unprotected.to_owned()));

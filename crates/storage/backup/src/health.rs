@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
-use revoada_store::HealthCheck;
+use revoada_core::keyspace::{KeyRange, RangeQuery, space};
+use revoada_scheduler::WorkTable;
+use revoada_store::{HealthCheck, Keyspace};
 
-use crate::records::BackupSchedule;
+use crate::records::{BackupAbsence, BackupSchedule};
 
 const NAME: &str = "backup";
 /// The beginning of a backup's warning about its deletion of old ones.
@@ -12,8 +14,51 @@ pub(crate) const NOT_DELETED: &str = "old backups were not deleted";
 /// The least time that a backup may take before it is overdue.
 const GRACE_MS_MIN: u64 = 60_000;
 
+/// Returns the checks by the state that this node has.
+pub(crate) fn checks(keyspace: &dyn Keyspace, now_ms: u64) -> Vec<HealthCheck> {
+    match BackupSchedule::at_hand(keyspace) {
+        Some(schedule) => problems(&schedule, now_ms),
+        None => Vec::from_iter(without_backups(BackupAbsence::at_hand(keyspace), has_volumes(keyspace))),
+    }
+}
+
+/// Looks for a stored record, because only the leader has the scheduler's state.
+fn has_volumes(keyspace: &dyn Keyspace) -> bool {
+    let prefix = [space::JOBS, &[WorkTable::Volumes as u8, b'/']].concat();
+    let query = RangeQuery {
+        limit: 1,
+        ..RangeQuery::of(KeyRange::Prefix(prefix.into()))
+    };
+    let mut has_some = false;
+    keyspace.look(&mut |view| has_some = view.range(&query).is_ok_and(|read| !read.entries.is_empty()));
+    has_some
+}
+
+fn failed(detail: String) -> HealthCheck {
+    HealthCheck {
+        name: NAME.to_owned(),
+        ok: false,
+        detail,
+    }
+}
+
+/// Returns the check of a cluster that has no repository.
+fn without_backups(absence: Option<BackupAbsence>, has_volumes: bool) -> Option<HealthCheck> {
+    let remedy = "run `revoada backup setup --repository ADDRESS`, or `revoada backup disable` if you need none";
+    match absence {
+        Some(BackupAbsence::Restored) => Some(failed(format!(
+            "the cluster was restored, and makes no backups: {remedy}"
+        ))),
+        None if has_volumes => Some(HealthCheck::warning(
+            NAME,
+            &format!("the cluster has volumes, and makes no backups: {remedy}"),
+        )),
+        Some(BackupAbsence::Disabled) | None => None,
+    }
+}
+
 /// Returns the problems of a cluster's backups.
-pub(crate) fn problems(schedule: &BackupSchedule, now_ms: u64) -> Vec<HealthCheck> {
+fn problems(schedule: &BackupSchedule, now_ms: u64) -> Vec<HealthCheck> {
     let warnings = schedule.last.as_ref().map_or(&[][..], |last| last.warnings.as_slice());
     let warning = match warnings.iter().any(|warning| warning.starts_with(NOT_DELETED)) {
         true => "old backups could not be deleted; `revoada backup list` shows the reason",
@@ -39,17 +84,28 @@ fn failure(schedule: &BackupSchedule, now_ms: u64) -> Option<HealthCheck> {
     } else {
         return None;
     };
-    Some(HealthCheck {
-        name: NAME.to_owned(),
-        ok: false,
-        detail: format!("{what}, and {newest}; `revoada backup list` shows more"),
-    })
+    Some(failed(format!(
+        "{what}, and {newest}; `revoada backup list` shows more"
+    )))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::LastAttempt;
+
+    #[test]
+    fn without_backups_a_restored_cluster_fails_and_one_with_volumes_warns() {
+        use BackupAbsence::{Disabled, Restored};
+        let cases = [
+            (None, false),
+            (None, true),
+            (Some(Restored), false),
+            (Some(Disabled), true),
+        ];
+        let passes = cases.map(|(absence, has_volumes)| without_backups(absence, has_volumes).map(|check| check.ok));
+        assert_eq!(passes, [None, Some(true), Some(false), None]);
+    }
 
     #[test]
     fn a_failed_backup_does_not_hide_a_failed_deletion() {

@@ -3,6 +3,7 @@
 //! | operation | request | result |
 //! |---|---|---|
 //! | `setup` | [`SetupRequest`] | [`SetupResult`] |
+//! | `disable` | none | the address of the repository, if there was one |
 //! | `password` | none | the password |
 //! | `passwords` | none | a list of [`RepositoryPassword`] |
 //! | `now` | none | [`BackupReport`] |

@@ -19,6 +19,8 @@ const NEW_PASSWORD: &[u8] = b"\0backup/new-password";
 const FORMER: &[u8] = b"\0backup/former-repositories";
 /// The [`BackupSchedule`].
 const SCHEDULE: &[u8] = b"\0backup/schedule";
+/// The [`BackupAbsence`] of a cluster without a repository.
+const ABSENCE: &[u8] = b"\0backup/absence";
 /// The fence of the leader that may write them.
 const WRITER: &[u8] = b"\0backup/writer";
 
@@ -80,13 +82,33 @@ impl BackupSchedule {
 
     /// Reads it from the state that this node has.
     pub fn at_hand(keyspace: &dyn Keyspace) -> Option<Self> {
-        let mut stored = None;
-        keyspace.look(&mut |view| stored = view.get(SCHEDULE).map(|stored| stored.value.clone()));
-        serde_json::from_slice(&stored?).ok()
+        at_hand(keyspace, SCHEDULE)
     }
 
     pub async fn write(&self, writer: &TermWriter) -> Result<(), BackupFailure> {
         write(writer, vec![TxnOp::put(SCHEDULE, to_json(self))]).await
+    }
+}
+
+/// The reason why a cluster has no repository.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum BackupAbsence {
+    /// It was restored from a backup, so its owner counts on backups.
+    Restored,
+    /// An administrator wants none.
+    Disabled,
+}
+
+impl BackupAbsence {
+    /// Reads it from the state that this node has.
+    pub fn at_hand(keyspace: &dyn Keyspace) -> Option<Self> {
+        at_hand(keyspace, ABSENCE)
+    }
+
+    /// Returns the write that stores it.
+    pub fn record(self) -> TxnOp {
+        TxnOp::put(ABSENCE, to_json(&self))
     }
 }
 
@@ -112,6 +134,12 @@ fn decode<T: DeserializeOwned>(view: &KeyspaceView, key: &[u8]) -> Result<Option
             "this version cannot read the settings of backups",
         )
     })
+}
+
+fn at_hand<T: DeserializeOwned>(keyspace: &dyn Keyspace, key: &[u8]) -> Option<T> {
+    let mut stored = None;
+    keyspace.look(&mut |view| stored = view.get(key).map(|stored| stored.value.clone()));
+    serde_json::from_slice(&stored?).ok()
 }
 
 async fn write(writer: &TermWriter, operations: Vec<TxnOp>) -> Result<(), BackupFailure> {
@@ -195,6 +223,18 @@ impl BackupRecords {
             TxnOp::put(FORMER, to_json(&self.former_with(Some(repository)))),
             TxnOp::put(SCHEDULE, to_json(schedule)),
             TxnOp::delete(KeyRange::One(NEW_PASSWORD.into())),
+            TxnOp::delete(KeyRange::One(ABSENCE.into())),
+        ];
+        write(writer, operations).await
+    }
+
+    /// Ends the backups. The repository becomes a former one.
+    pub async fn write_disabled(&self, writer: &TermWriter) -> Result<(), BackupFailure> {
+        let operations = vec![
+            TxnOp::put(FORMER, to_json(&self.former_with(None))),
+            TxnOp::delete(KeyRange::One(REPOSITORY.into())),
+            TxnOp::delete(KeyRange::One(SCHEDULE.into())),
+            BackupAbsence::Disabled.record(),
         ];
         write(writer, operations).await
     }

@@ -36,6 +36,7 @@ const OPERATION: &str = "/backup/operation/";
 pub(crate) const PROBE: &str = "/backup/probe";
 const OPERATIONS: &[&str] = &[
     "setup",
+    "disable",
     "password",
     "passwords",
     "now",
@@ -195,6 +196,7 @@ async fn run(
     progress.step("opening the repository");
     Ok(match operation {
         "setup" => json!(Box::pin(node.set_up(term, parse(body)?, progress)).await?),
+        "disable" => json!(Box::pin(node.disable(term)).await?),
         "passwords" => json!(BackupRecords::read(&*node.keyspace).await?.passwords()),
         "password" => json!(BackupRecords::read(&*node.keyspace).await?.own_repository()?.password),
         "now" => json!(Box::pin(node.back_up(term, None, progress)).await?),

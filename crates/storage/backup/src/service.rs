@@ -52,9 +52,11 @@ impl Subsystem for BackupService {
     }
 
     fn health(&self, now_ms: u64) -> Vec<HealthCheck> {
-        // A node that no longer replicates has an old schedule.
-        let schedule = BackupSchedule::at_hand(&*self.0.keyspace).filter(|_| self.0.keyspace.is_current());
-        schedule.map_or_else(Vec::new, |schedule| crate::health::problems(&schedule, now_ms))
+        // A node that no longer replicates has old records.
+        match self.0.keyspace.is_current() {
+            true => crate::health::checks(&*self.0.keyspace, now_ms),
+            false => Vec::new(),
+        }
     }
 
     async fn run(&self, _: CancellationToken) {

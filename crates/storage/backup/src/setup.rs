@@ -149,6 +149,14 @@ impl BackupNode {
         })
     }
 
+    /// Ends the backups, and returns the address of the repository that they had.
+    pub async fn disable(&self, term: &LeaderTerm) -> Result<Option<String>, BackupFailure> {
+        let writer = BackupRecords::writer(term).await?;
+        let records = BackupRecords::read(&*self.keyspace).await?;
+        records.write_disabled(&writer).await?;
+        Ok(records.repository.as_ref().map(ResticRepository::shown))
+    }
+
     /// Returns true if it has created the repository, and the nodes.
     async fn open_everywhere(
         &self,

@@ -95,6 +95,10 @@ async fn three_new_machines_restore_the_application_with_its_rows_and_its_image(
     }
     assert_eq!(first.revoada("content get manual.txt"), "manual\n");
     first.revoada_refuses("backup now", "revoada backup setup");
+    let problem = "the cluster was restored, and makes no backups";
+    assert!(first.does("! revoada --dir node health -o json").contains(problem));
+    first.revoada("backup disable");
+    assert!(!first.revoada("health -o json || :").contains(problem));
     first.refuses(
         &format!("{password} revoada --dir node backup restore {repository}"),
         "needs a confirmation",

@@ -18,6 +18,8 @@ async fn two_volumes_of_a_service_are_backed_up_at_one_instant_and_restored() {
     ));
     host.revoada_refuses("backup now", "revoada backup setup");
     assert!(host.revoada("volume list").contains("never"));
+    let health = host.revoada("health -o json || :");
+    assert!(health.contains("warning: the cluster has volumes"), "{health}");
 
     let setup = host.json("backup setup --repository repository --every off --max-pause 2min");
     let password = setup["password"].as_str().unwrap();

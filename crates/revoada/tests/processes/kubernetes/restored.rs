@@ -50,6 +50,7 @@ async fn claims_get_their_data_back_from_a_backup_also_on_new_machines() {
         started(&api, name, 2).await;
         labelled(&api, &volume_of(&api, name).await, copies).await;
     }
+    revoada(&new, &["backup", "disable"]).unwrap();
     until("the new cluster is healthy", PATIENCE, async || {
         revoada(&new, &["health"])
     })

@@ -62,6 +62,8 @@ pub enum BackupSubcommand {
     Inspect(repository::ChosenBackup),
     /// Restores everything, usually on a new cluster
     Restore(restore::RestoreArguments),
+    /// Ends backups, and the warning that there are none; deletes no backup
+    Disable,
     /// Prints the password of the repository
     Password {
         /// Lists the passwords of former repositories too
@@ -84,6 +86,7 @@ pub async fn run(context: &CommandContext, arguments: BackupArguments) -> Comman
         BackupSubcommand::List(repository) => list::list(context, &repository).await?,
         BackupSubcommand::Inspect(backup) => list::inspect(context, &backup).await?,
         BackupSubcommand::Restore(arguments) => restore::run(context, &arguments).await?,
+        BackupSubcommand::Disable => setup::disable(context).await?,
         BackupSubcommand::Password { all: false } => setup::print_password(context).await?,
         BackupSubcommand::Password { all: true } => setup::print_passwords(context).await?,
     }

@@ -1,4 +1,4 @@
-//! `backup setup` and `backup password`.
+//! `backup setup`, `backup disable` and `backup password`.
 
 use std::time::Duration;
 
@@ -99,6 +99,23 @@ pub async fn run(context: &CommandContext, arguments: SetupArguments) -> Result<
         }
         text
     })
+}
+
+pub async fn disable(context: &CommandContext) -> Result<(), CliError> {
+    context.name_target()?;
+    let former: Option<String> = call(context, "disable", &()).await?;
+    context
+        .out
+        .value(&json!({ "disabled": true, "repository": former }), || {
+            let mut text = "backups are disabled until `revoada backup setup --repository ADDRESS`\n".to_owned();
+            if let Some(former) = &former {
+                text += &format!(
+                    "those in {} stay, and `revoada backup password --all` shows their password\n",
+                    printable(former)
+                );
+            }
+            text
+        })
 }
 
 pub async fn print_password(context: &CommandContext) -> Result<(), CliError> {
