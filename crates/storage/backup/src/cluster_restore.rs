@@ -30,6 +30,7 @@ use crate::catalog::{BackupCatalog, SNAPSHOT_FILE, StoredBackup, VolumeOrigin, V
 use crate::node::{BackupNode, ProgressReporter};
 use crate::records::{BackupAbsence, BackupRecords};
 use crate::run::HeadFolder;
+use crate::stopped_jobs::{StoppedJobs, jobs_using};
 use crate::volume_backup::describe;
 use crate::volume_restore::{PlannedVolume, files_of, no_node, possible_nodes, warnings_of};
 use crate::{BackupChoice, BackupFailure, ClusterRestoreRequest, RestoreOutcome, RestoreReport, content};
@@ -251,7 +252,8 @@ impl BackupNode {
                     .is_some_and(|state| state.get::<VolumeRecord>(&planned.volume).is_some())
             };
             let question = format!(
-                "the backup of {} cluster {:?} of {} will replace all resources and jobs{}, and the files of {}",
+                "the backup of {} cluster {:?} of {} will replace all resources and jobs{}, and the files of {}; the jobs that use \
+                 those are stopped meanwhile",
                 if backup.is_own { "this" } else { "another" },
                 backup.head.cluster_name,
                 backup.time(),
@@ -281,27 +283,41 @@ impl BackupNode {
             content::restore(service, &restic, &stored.id, &manifest.content, progress).await?;
             (report.images, report.files) = content::count(&manifest.content);
         }
-        let mut places = Vec::new();
-        for (former, planned) in &plan.volumes {
-            let transfer = self
-                .fill_volume(&restic, planned, request.may_replace, progress)
-                .await?;
-            report.volumes.push(files_of(&transfer));
-            report.warnings.extend(warnings_of(planned.source, &transfer));
-            places.push(RestoredVolume {
-                former: former.clone(),
-                engine: transfer.filled.engine.clone(),
-                copy: transfer.target.clone(),
-            });
+        let mut users = BTreeSet::new();
+        if let Some((_, state)) = self.jobs().await? {
+            for (_, planned) in &plan.volumes {
+                users.extend(jobs_using(&state, &planned.volume));
+            }
         }
-        if records.repository.is_none() {
-            let writer = BackupRecords::writer(term).await?;
-            writer.commit(vec![BackupAbsence::Restored.record()]).await?;
-        }
-        progress.step("restoring the cluster's snapshot");
-        report.users = self
-            .restore_snapshot(term, file, &places, request.with_users || !present.has_users)
-            .await?;
+        let mut stopped = StoppedJobs::default();
+        let replaced = async {
+            stopped.stop(self, &users, progress).await?;
+            let mut places = Vec::new();
+            for (former, planned) in &plan.volumes {
+                let transfer = self
+                    .fill_volume(&restic, planned, request.may_replace, progress)
+                    .await?;
+                report.volumes.push(files_of(&transfer));
+                report.warnings.extend(warnings_of(planned.source, &transfer));
+                places.push(RestoredVolume {
+                    former: former.clone(),
+                    engine: transfer.filled.engine.clone(),
+                    copy: transfer.target.clone(),
+                });
+            }
+            if records.repository.is_none() {
+                let writer = BackupRecords::writer(term).await?;
+                writer.commit(vec![BackupAbsence::Restored.record()]).await?;
+            }
+            progress.step("restoring the cluster's snapshot");
+            self.restore_snapshot(term, file, &places, request.with_users || !present.has_users)
+                .await
+        };
+        let replaced: Result<Option<u64>, BackupFailure> = Box::pin(replaced).await;
+        report.users = match replaced {
+            Ok(users) => users,
+            Err(failure) => return Err(stopped.after_failure(self, failure, !report.volumes.is_empty()).await),
+        };
         let kept =
             "the cluster's own users, roles and tokens are kept; --with-users replaces them by those of the backup";
         report

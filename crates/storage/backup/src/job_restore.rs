@@ -178,7 +178,7 @@ impl BackupNode {
     }
 
     /// Executes the command that `decide` returns for the newest state. Returns false if there is none.
-    async fn execute_decided(
+    pub async fn execute_decided(
         &self,
         decide: impl FnOnce(&WorkState) -> Option<WorkCommand>,
     ) -> Result<bool, BackupFailure> {

@@ -28,6 +28,7 @@ mod routes;
 mod run;
 mod service;
 mod setup;
+mod stopped_jobs;
 mod volume_backup;
 mod volume_restore;
 

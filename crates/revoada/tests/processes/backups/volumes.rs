@@ -61,6 +61,14 @@ async fn two_volumes_of_a_service_are_backed_up_at_one_instant_and_restored() {
     );
     assert!(readable.contains("Backup") && !readable.contains(password));
 
+    // The service finds both volumes as they were, and counts on.
+    host.does(&format!("rm {}/stock", host.folder_of("shop_rows")));
+    host.revoada("backup restore --yes");
+    let rows = host.folder_of("shop_rows");
+    assert_eq!(host.does(&format!("cat {rows}/stock")), "apples\n");
+    host.prints(&format!("[ $(cat {rows}/a) -gt {a} ] && echo counts"), "counts")
+        .await;
+
     host.does("RESTIC_PASSWORD=another revoada --dir node backup setup --repository second");
     assert_eq!(
         host.json("backup list --repository repository")["items"][0]["id"],
