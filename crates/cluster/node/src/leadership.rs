@@ -188,6 +188,14 @@ pub struct TermWriter {
 }
 
 impl TermWriter {
+    /// Returns true if this node has applied a later write of the fence, so that every commit would be refused.
+    pub fn is_superseded(&self) -> bool {
+        let mut newest = 0;
+        let keyspace = &self.term.leadership.keyspace;
+        keyspace.look(&mut |view| newest = view.get(self.fence).map_or(0, |claim| claim.mod_revision));
+        newest > self.claimed
+    }
+
     /// Commits the operations atomically, and returns the revision after them.
     pub async fn commit(&self, operations: Vec<TxnOp>) -> Result<Revision, TermWriteError> {
         let compares = vec![is_unchanged(self.fence, self.claimed)];

@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | a volume | `/data` | `backup=ID`, `volume=NAMESPACE/NAME`, `method=…`, `origin=JSON` |
 //! | the images and files | `/content.tar` | `content=DIGEST`; backups with the same content share it |
-//! | the head of a backup | `/cluster.snap`, `/backup.json` | `backup=ID`, `head=JSON`, and `holds=SNAPSHOT` for each part |
+//! | the head of a backup | `/cluster.snap`, `/backup.json`, `/certificates.json` | `backup=ID`, `head=JSON`, and `holds=SNAPSHOT` for each part |
 //! | the head of a job's backup | `/backup.json` | the same with `job-head=JSON`, so that 0.8.0 never takes it for a cluster's |
 //!
 //! A snapshot that no head holds belongs to no backup.
@@ -31,6 +31,8 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'_').remove(b'-').remove(b'
 pub(crate) const SNAPSHOT_FILE: &str = "cluster.snap";
 /// The file of a head with its [`BackupManifest`].
 pub(crate) const MANIFEST_FILE: &str = "backup.json";
+/// The file of a cluster's head with the records of its certificates.
+pub(crate) const CERTIFICATES_FILE: &str = "certificates.json";
 /// The format of the manifests that this version writes.
 pub(crate) const MANIFEST_FORMAT: u32 = 1;
 
@@ -42,6 +44,9 @@ pub(crate) struct BackupManifest {
     pub report: BackupReport,
     /// Its snapshot has jobs or volumes.
     pub has_jobs: bool,
+    /// Its head has a [`CERTIFICATES_FILE`] that is not empty.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_certificates: bool,
     /// The records of volumes in its snapshot, also of those that it lacks.
     pub records: Vec<VolumeRecord>,
     /// The items of its `content.tar`, in their order.

@@ -252,12 +252,17 @@ impl BackupNode {
                     .is_some_and(|state| state.get::<VolumeRecord>(&planned.volume).is_some())
             };
             let question = format!(
-                "the backup of {} cluster {:?} of {} will replace all resources and jobs{}, and the files of {}; the jobs that use \
+                "the backup of {} cluster {:?} of {} will replace all resources and jobs{}{}, and the files of {}; the jobs that use \
                  those are stopped meanwhile",
                 if backup.is_own { "this" } else { "another" },
                 backup.head.cluster_name,
                 backup.time(),
                 if request.with_users { ", all users" } else { "" },
+                if manifest.has_certificates && !backup.is_own {
+                    ", the local CA with the certificates"
+                } else {
+                    ""
+                },
                 counted(plan.volumes.iter().filter(exists).count() as u64, "volume", "volumes")
             );
             let backup = backup.head.id.clone();
@@ -304,6 +309,10 @@ impl BackupNode {
                     engine: transfer.filled.engine.clone(),
                     copy: transfer.target.clone(),
                 });
+            }
+            // Before the snapshot enables the ingress, which would make a CA and place orders.
+            if manifest.has_certificates {
+                self.restore_certificates(term, &restic, backup).await?;
             }
             if records.repository.is_none() {
                 let writer = BackupRecords::writer(term).await?;

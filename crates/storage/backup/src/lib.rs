@@ -10,6 +10,7 @@
 #![warn(clippy::unwrap_used)]
 
 mod catalog;
+mod certificates;
 mod cluster_restore;
 mod content;
 mod error;

@@ -16,8 +16,8 @@ use revoada_system::task;
 use tokio::runtime::Handle;
 
 use crate::catalog::{
-    BackupCatalog, BackupHead, BackupManifest, ClusterTags, ContentSnapshot, MANIFEST_FILE, MANIFEST_FORMAT,
-    SNAPSHOT_FILE, StoredBackup,
+    BackupCatalog, BackupHead, BackupManifest, CERTIFICATES_FILE, ClusterTags, ContentSnapshot, MANIFEST_FILE,
+    MANIFEST_FORMAT, SNAPSHOT_FILE, StoredBackup,
 };
 use crate::error::to_json;
 use crate::health::NOT_DELETED;
@@ -199,6 +199,9 @@ impl BackupAttempt<'_> {
         }
         if self.job.is_none() {
             manifest.report.bytes += self.write_snapshot(folder.0.join(SNAPSHOT_FILE)).await?;
+            let certificates = node.certificate_records().await?;
+            manifest.has_certificates = !certificates.is_empty();
+            tokio::fs::write(folder.0.join(CERTIFICATES_FILE), to_json(&certificates)).await?;
         }
         backup.head = BackupHead {
             id,
@@ -277,7 +280,7 @@ impl BackupAttempt<'_> {
             tags: &ClusterTags(&self.node.cluster).of_head(backup),
             parent: None,
             rest: match self.job {
-                None => &["--force", SNAPSHOT_FILE, MANIFEST_FILE],
+                None => &["--force", SNAPSHOT_FILE, MANIFEST_FILE, CERTIFICATES_FILE],
                 Some(_) => &["--force", MANIFEST_FILE],
             },
         };

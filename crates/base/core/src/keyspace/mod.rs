@@ -88,6 +88,11 @@ pub mod space {
     /// The record of the leader that writes those. In no snapshot.
     pub const JOBS_LEADER: &[u8] = b"\0jobs-leader";
 
+    /// Prefix of the ingress's local CA, ACME account and certificates. In no snapshot.
+    pub const CERTIFICATES: &[u8] = b"\0ingress-certificates/";
+    /// The fence of the issuer that may write those. Writing it makes the issuer read them again.
+    pub const CERTIFICATES_WRITER: &[u8] = b"\0ingress-certificates-writer";
+
     /// Prefix of the records of blobs, images and files. In no snapshot, like the blobs themselves.
     pub const CONTENT: &[u8] = b"\0content/";
 }

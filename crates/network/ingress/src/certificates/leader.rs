@@ -1,4 +1,4 @@
-//! The leader's issuer, with its records in the keyspace. No snapshot holds them, and no API reads them.
+//! The leader's issuer, with its records in the keyspace. No snapshot holds them, and no API reads them. Encrypted backups do.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -10,6 +10,7 @@ use bytes::Bytes;
 use revoada_attest::NodeId;
 use revoada_certificates::{CertificateDemand, CertificateIssuer, IssuerCluster, IssuerStopped, RecordWrite};
 use revoada_core::error::ErrorChain;
+use revoada_core::keyspace::space::{CERTIFICATES, CERTIFICATES_WRITER};
 use revoada_core::keyspace::{KeyRange, RangeQuery, TxnOp};
 use revoada_core::roles::MemberLiveness;
 use revoada_mesh::keyspace::WallClock;
@@ -27,10 +28,6 @@ use super::secrets::{StoredSecrets, TlsSecrets};
 use super::{CertificatesNode, LOOK_INTERVAL};
 use crate::demand::{ClearedOnDrop, CommittedIngress, IngressDemand};
 
-/// The prefix of the issuer's records.
-const RECORDS: &str = "\0ingress-certificates/";
-/// The fence of the issuer that may write them.
-const WRITER: &[u8] = b"\0ingress-certificates-writer";
 /// The longest wait until every ingress has a challenge. One node that is cut off must not block all certificates.
 const CHALLENGE_WAIT_MAX: Duration = Duration::from_secs(20);
 /// The time after a node's death for which it is still waited for: its ingress outlives a restart.
@@ -80,7 +77,7 @@ impl IssuerCluster for TermCluster {
 
     async fn write(&self, writes: Vec<RecordWrite>) -> Result<(), IssuerStopped> {
         let operations = writes.into_iter().map(|RecordWrite { key, value }| {
-            let key = Bytes::from(format!("{RECORDS}{key}"));
+            let key = Bytes::from([CERTIFICATES, key.as_bytes()].concat());
             match value {
                 Some(value) => TxnOp::put(key, value),
                 None => TxnOp::delete(KeyRange::One(key)),
@@ -176,7 +173,10 @@ impl CertificatesNode {
         term: &LeaderTerm,
         mut committed: Arc<CommittedIngress>,
     ) -> Result<Infallible, IssuerStopped> {
-        let writer = term.writer(WRITER).await.map_err(|error| stopped(&error))?;
+        let writer = term
+            .writer(CERTIFICATES_WRITER)
+            .await
+            .map_err(|error| stopped(&error))?;
         let cluster = Arc::new(TermCluster {
             id: insecure_random_u64(),
             confirmations: watch::Sender::default(),
@@ -192,7 +192,7 @@ impl CertificatesNode {
             .await
             .map_err(|error| stopped(&error))?;
         let entries = view
-            .range(&RangeQuery::of(KeyRange::Prefix(RECORDS.into())))
+            .range(&RangeQuery::of(KeyRange::Prefix(CERTIFICATES.into())))
             .map_err(|error| stopped(&error))?
             .entries;
         drop(view);
@@ -202,7 +202,7 @@ impl CertificatesNode {
         };
         let records = entries.iter().filter_map(|entry| {
             Some((
-                str::from_utf8(&entry.key[RECORDS.len()..]).ok()?,
+                str::from_utf8(&entry.key[CERTIFICATES.len()..]).ok()?,
                 &entry.version.value[..],
             ))
         });
@@ -216,6 +216,10 @@ impl CertificatesNode {
                 changed = secrets.changed() => changed.map(|()| true)?,
                 () = sleep(LOOK_INTERVAL) => false,
             };
+            if term.cluster.writer.is_superseded() {
+                let reason = "a restore or another leader has taken the records".to_owned();
+                return Err(IssuerStopped { reason });
+            }
             let Some(newest) = self.enabled() else { continue };
             if has_new_secrets || newest != committed {
                 committed = newest;
