@@ -123,6 +123,7 @@ impl AuditedRequest {
             (false, "snapshot", ..) => (Refused, "restore", "Cluster", ""),
             (_, "backup", "list" | "inspect", _) => (Refused, "get", "Backup", ""),
             (_, "backup", "setup", _) => (Always, "setup", "Backup", ""),
+            (_, "backup", "check", _) => (Always, "check", "Backup", ""),
             (_, "backup", "disable", _) => (Always, "disable", "Backup", ""),
             (_, "backup", "password" | "passwords", _) => (Always, "get", "Backup", "password"),
             (_, "backup", "now" | "now-job", _) => (Always, "create", "Backup", ""),

@@ -6,6 +6,7 @@ use revoada_core::keyspace::{KeyRange, RangeQuery, space};
 use revoada_scheduler::WorkTable;
 use revoada_store::{HealthCheck, Keyspace};
 
+use crate::RepositoryCheck;
 use crate::records::{BackupAbsence, BackupSchedule};
 
 const NAME: &str = "backup";
@@ -17,7 +18,14 @@ const GRACE_MS_MIN: u64 = 60_000;
 /// Returns the checks by the state that this node has.
 pub(crate) fn checks(keyspace: &dyn Keyspace, now_ms: u64) -> Vec<HealthCheck> {
     match BackupSchedule::at_hand(keyspace) {
-        Some(schedule) => problems(&schedule, now_ms),
+        Some(schedule) => {
+            let mut checks = problems(&schedule, now_ms);
+            if RepositoryCheck::at_hand(keyspace).is_some_and(|check| check.failure.is_some()) {
+                let detail = "the last check of the repository has failed; `revoada backup list` shows the reason";
+                checks.push(failed(detail.to_owned()));
+            }
+            checks
+        }
         None => Vec::from_iter(without_backups(BackupAbsence::at_hand(keyspace), has_volumes(keyspace))),
     }
 }

@@ -11,6 +11,7 @@
 
 mod catalog;
 mod certificates;
+mod check;
 mod cluster_restore;
 mod content;
 mod error;

@@ -48,6 +48,7 @@ impl BackupNode {
             running: schedule
                 .as_ref()
                 .is_some_and(|schedule| schedule.running_since_ms.is_some()),
+            check: records.check.filter(|_| schedule.is_some()),
             policy: schedule.as_ref().map(|schedule| schedule.policy.clone()),
             last: schedule.and_then(|schedule| schedule.last),
         })

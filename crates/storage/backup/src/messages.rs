@@ -8,6 +8,7 @@
 //! | `passwords` | none | a list of [`RepositoryPassword`] |
 //! | `now` | none | [`BackupReport`] |
 //! | `now-job` | the [`NamespacedName`] of a job | [`BackupReport`] |
+//! | `check` | none | [`RepositoryCheck`] |
 //! | `list` | [`BackupSelection`] | [`BackupList`] |
 //! | `inspect` | [`BackupSelection`] | [`BackupReport`] |
 //! | `restore` | [`ClusterRestoreRequest`] | [`RestoreOutcome`] |
@@ -260,6 +261,20 @@ pub struct LastAttempt {
     pub warnings: Vec<String>,
 }
 
+/// The last check of a cluster's repository.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RepositoryCheck {
+    /// The time of its end, in milliseconds since 1970.
+    pub ended_ms: u64,
+    /// The reason why it has failed; none if it has succeeded.
+    pub failure: Option<String>,
+    /// Number of failed checks in a row.
+    pub failures: u32,
+    /// Number of checks that have succeeded, which chooses the next part of the data.
+    pub passed: u64,
+}
+
 /// The backups in a repository.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct BackupList {
@@ -274,6 +289,9 @@ pub struct BackupList {
     pub policy: Option<BackupPolicy>,
     /// The cluster's last attempt, if it is its own repository.
     pub last: Option<LastAttempt>,
+    /// The last check, if it is the cluster's own repository.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub check: Option<RepositoryCheck>,
     /// The cluster is making a backup.
     pub running: bool,
 }

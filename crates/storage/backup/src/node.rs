@@ -13,7 +13,7 @@ use revoada_rpc::{NodeRoster, NodeRpc};
 use revoada_scheduler::WorkState;
 use revoada_store::access::AccessControl;
 use revoada_store::{Keyspace, StoreBackend};
-use tokio::sync::{Mutex, MutexGuard, watch};
+use tokio::sync::{Mutex, MutexGuard, Notify, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -51,6 +51,8 @@ pub(crate) struct BackupNode {
     pub clock_ms: Arc<dyn Fn() -> u64 + Send + Sync>,
     /// Held by each operation that changes the repository or the cluster. A prune must not meet a restore.
     pub turn: Mutex<()>,
+    /// Ends a scheduled check when a command wants the turn.
+    pub wants_turn: Notify,
     pub stopping: CancellationToken,
 }
 
@@ -87,6 +89,7 @@ impl BackupNode {
     /// Waits until no other operation changes the repository or the cluster.
     pub async fn take_turn(&self, progress: &ProgressReporter) -> MutexGuard<'_, ()> {
         progress.step("waiting for another backup or restore");
+        self.wants_turn.notify_one();
         self.turn.lock().await
     }
 

@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::error::to_json;
-use crate::{BackupFailure, BackupPolicy, LastAttempt, RepositoryPassword};
+use crate::{BackupFailure, BackupPolicy, LastAttempt, RepositoryCheck, RepositoryPassword};
 
 /// The repository with its credentials.
 const REPOSITORY: &[u8] = b"\0backup/repository";
@@ -19,6 +19,8 @@ const NEW_PASSWORD: &[u8] = b"\0backup/new-password";
 const FORMER: &[u8] = b"\0backup/former-repositories";
 /// The [`BackupSchedule`].
 const SCHEDULE: &[u8] = b"\0backup/schedule";
+/// The last [`RepositoryCheck`].
+const CHECK: &[u8] = b"\0backup/check";
 /// The [`BackupAbsence`] of a cluster without a repository.
 const ABSENCE: &[u8] = b"\0backup/absence";
 /// The fence of the leader that may write them.
@@ -90,6 +92,17 @@ impl BackupSchedule {
     }
 }
 
+impl RepositoryCheck {
+    /// Reads it from the state that this node has.
+    pub(crate) fn at_hand(keyspace: &dyn Keyspace) -> Option<Self> {
+        at_hand(keyspace, CHECK)
+    }
+
+    pub(crate) async fn write(&self, writer: &TermWriter) -> Result<(), BackupFailure> {
+        write(writer, vec![TxnOp::put(CHECK, to_json(self))]).await
+    }
+}
+
 /// The reason why a cluster has no repository.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -121,6 +134,7 @@ pub(crate) struct BackupRecords {
     pub former: Vec<ResticRepository>,
     pub new_password: Option<String>,
     pub schedule: BackupSchedule,
+    pub check: Option<RepositoryCheck>,
 }
 
 fn decode<T: DeserializeOwned>(view: &KeyspaceView, key: &[u8]) -> Result<Option<T>, BackupFailure> {
@@ -160,6 +174,7 @@ impl BackupRecords {
             former: decode(&view, FORMER)?.unwrap_or_default(),
             new_password: decode(&view, NEW_PASSWORD)?,
             schedule: decode(&view, SCHEDULE)?.unwrap_or_default(),
+            check: decode(&view, CHECK)?,
         })
     }
 
@@ -211,20 +226,22 @@ impl BackupRecords {
         write(writer, vec![TxnOp::put(NEW_PASSWORD, to_json(&password))]).await
     }
 
-    /// Stores the result of a setup.
+    /// Stores the result of a setup. The last check counts only if the repository `is_same`.
     pub async fn write_setup(
         &self,
         writer: &TermWriter,
         repository: &ResticRepository,
         schedule: &BackupSchedule,
+        is_same: bool,
     ) -> Result<(), BackupFailure> {
-        let operations = vec![
+        let mut operations = vec![
             TxnOp::put(REPOSITORY, to_json(repository)),
             TxnOp::put(FORMER, to_json(&self.former_with(Some(repository)))),
             TxnOp::put(SCHEDULE, to_json(schedule)),
             TxnOp::delete(KeyRange::One(NEW_PASSWORD.into())),
             TxnOp::delete(KeyRange::One(ABSENCE.into())),
         ];
+        operations.extend((!is_same).then(|| TxnOp::delete(KeyRange::One(CHECK.into()))));
         write(writer, operations).await
     }
 

@@ -9,11 +9,12 @@ use revoada_node::SubsystemContext;
 use revoada_node::leadership::LeaderTerm;
 use revoada_node::subsystem::Subsystem;
 use revoada_store::HealthCheck;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, Notify};
 use tokio_util::sync::CancellationToken;
 
 use crate::node::{BackupNode, BackupParts, POLL_INTERVAL, ProgressReporter};
 use crate::records::BackupSchedule;
+use crate::{RepositoryCheck, check};
 
 /// The pause after an attempt whose outcome could not be stored.
 const UNSTORED_PAUSE: Duration = Duration::from_secs(30);
@@ -34,6 +35,7 @@ impl BackupService {
             cluster: node.cluster_file.digest().to_string().chars().take(16).collect(),
             clock_ms: node.clock_ms.clone(),
             turn: Mutex::default(),
+            wants_turn: Notify::new(),
             stopping: CancellationToken::new(),
         });
         crate::routes::answer_nodes(&node);
@@ -61,21 +63,44 @@ impl Subsystem for BackupService {
 
     async fn run(&self, _: CancellationToken) {
         let (node, _stop_operations) = (&*self.0, self.0.stopping.clone().drop_guard());
-        node.leadership.while_leading(|term| back_up_when_due(node, term)).await;
+        node.leadership.while_leading(|term| work_when_due(node, term)).await;
     }
 }
 
-async fn back_up_when_due(node: &BackupNode, term: LeaderTerm) {
-    let is_due = || BackupSchedule::at_hand(&*node.keyspace).is_some_and(|one| one.is_due(node.now_ms()));
+/// The work that the leader begins by itself.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ScheduledWork {
+    Backup,
+    Check,
+}
+
+fn due_work(node: &BackupNode) -> Option<ScheduledWork> {
+    let (schedule, now_ms) = (BackupSchedule::at_hand(&*node.keyspace)?, node.now_ms());
+    let last_check = RepositoryCheck::at_hand(&*node.keyspace);
+    // The check comes first: with a short interval, a backup is always due.
+    if check::is_due(&schedule, last_check.as_ref(), now_ms) {
+        return Some(ScheduledWork::Check);
+    }
+    schedule.is_due(now_ms).then_some(ScheduledWork::Backup)
+}
+
+async fn work_when_due(node: &BackupNode, term: LeaderTerm) {
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        let Some(turn) = node.turn.try_lock().ok().filter(|_| is_due()) else {
+        let Some((turn, work)) = node.turn.try_lock().ok().zip(due_work(node)) else {
             continue;
         };
         let progress = ProgressReporter::default();
-        let outcome = Box::pin(node.back_up(&term, None, &progress)).await;
+        let has_failed = match work {
+            ScheduledWork::Backup => Box::pin(node.back_up(&term, None, &progress)).await.is_err(),
+            ScheduledWork::Check => tokio::select! {
+                biased;
+                () = node.wants_turn.notified() => false,
+                outcome = Box::pin(node.check(&term, &progress)) => outcome.is_err(),
+            },
+        };
         drop(turn);
-        if outcome.is_err() && is_due() {
+        if has_failed && due_work(node) == Some(work) {
             tokio::time::sleep(UNSTORED_PAUSE).await;
         }
     }

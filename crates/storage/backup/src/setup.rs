@@ -139,7 +139,7 @@ impl BackupNode {
                 BackupSchedule::default()
             }
         };
-        records.write_setup(&writer, &repository, &schedule).await?;
+        records.write_setup(&writer, &repository, &schedule, is_same).await?;
         Ok(SetupResult {
             repository: repository.shown(),
             created,

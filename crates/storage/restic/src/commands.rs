@@ -200,6 +200,27 @@ impl Restic {
         self.run(&ResticLauncher::default(), &["prune", "--quiet"]).await
     }
 
+    /// Counts the files with data, each of about 16 MiB at most.
+    pub async fn count_packs(&self) -> Result<u64, ResticError> {
+        let arguments = ["list", "packs", "--no-lock", "--quiet"];
+        let process = self.start(&ResticLauncher::default(), &arguments, QUESTION_RETRIES_MAX)?;
+        let mut count = 0;
+        let mut read = |line: &str| {
+            count += u64::from(!line.trim().is_empty());
+            Ok(())
+        };
+        process.finish(&mut read).await?;
+        Ok(count)
+    }
+
+    /// Checks the structure of the repository, and reads the data that `subset` names as `--read-data-subset` does.
+    ///
+    /// It takes no lock, which would be an exclusive one. So it may fail if another restic deletes something meanwhile.
+    pub async fn check(&self, subset: &str) -> Result<(), ResticError> {
+        let arguments = ["check", "--no-lock", "--quiet", "--read-data-subset", subset];
+        self.run(&ResticLauncher::default(), &arguments).await
+    }
+
     /// Lists the ids of the locks.
     pub async fn lock_ids(&self) -> Result<Vec<String>, ResticError> {
         let listed = self.ask(&["list", "locks", "--no-lock", "--quiet"]).await?;

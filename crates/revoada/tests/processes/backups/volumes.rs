@@ -69,6 +69,15 @@ async fn two_volumes_of_a_service_are_backed_up_at_one_instant_and_restored() {
     host.prints(&format!("[ $(cat {rows}/a) -gt {a} ] && echo counts"), "counts")
         .await;
 
+    host.revoada("backup check");
+    host.does("mv $(find repository/data -type f | head -1) lost-pack");
+    host.revoada_refuses("backup check", "the check of the repository failed");
+    let health = host.does("! revoada --dir node health -o json");
+    assert!(
+        health.contains("the last check of the repository has failed"),
+        "{health}"
+    );
+
     host.does("RESTIC_PASSWORD=another revoada --dir node backup setup --repository second");
     assert_eq!(
         host.json("backup list --repository repository")["items"][0]["id"],

@@ -1,8 +1,10 @@
-//! `backup now`, `backup list` and `backup inspect`.
+//! `backup now`, `backup list`, `backup inspect` and `backup check`.
 
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use revoada_backup::{BackupCondition, BackupList, BackupReport, BackupSelection, CopyMethod, ListedBackup};
+use revoada_backup::{
+    BackupCondition, BackupList, BackupReport, BackupSelection, CopyMethod, ListedBackup, RepositoryCheck,
+};
 use revoada_core::error::ErrorKind;
 use revoada_core::text::{byte_size, counted};
 use revoada_core::timestamp::Timestamp;
@@ -71,6 +73,18 @@ pub async fn inspect(context: &CommandContext, backup: &ChosenBackup) -> Result<
     context
         .out
         .value(&report, || render_report(&report, context.out.device()))
+}
+
+pub async fn check(context: &CommandContext) -> Result<(), CliError> {
+    let check: RepositoryCheck = call(context, "check", &()).await?;
+    let Some(reason) = &check.failure else {
+        return context
+            .out
+            .value(&check, || "the check has found no errors\n".to_owned());
+    };
+    let message = format!("the check of the repository failed: {}", printable(reason));
+    let hint = "if it is damaged, run `restic check --read-data` and follow its advice, or set up another repository";
+    Err(CliError::new(ErrorKind::Unavailable, message).hint(hint).exit(1))
 }
 
 fn render_report(report: &BackupReport, device: OutputDevice) -> String {
@@ -169,6 +183,16 @@ fn render_list(list: &BackupList, device: OutputDevice) -> String {
             .map(|policy| format!("backups: {}\n", super::setup::describe(policy))),
     );
     text.extend(list.running.then_some("a backup is being made\n"));
+    if let Some(check) = &list.check {
+        let time = Timestamp::from_ms(check.ended_ms).rfc3339_seconds();
+        text += &match &check.failure {
+            None => format!("the last check succeeded at {time}\n"),
+            Some(reason) => section(
+                &format!("the last check failed at {time}"),
+                std::slice::from_ref(reason),
+            ),
+        };
+    }
     if let Some(last) = &list.last {
         let time = Timestamp::from_ms(last.ended_ms).rfc3339_seconds();
         text += &section(&format!("the last backup failed at {time}"), &last.failures);

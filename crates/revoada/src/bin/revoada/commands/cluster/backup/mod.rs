@@ -60,6 +60,8 @@ pub enum BackupSubcommand {
     List(repository::RepositoryFlags),
     /// Shows what a backup holds, and what it lacks
     Inspect(repository::ChosenBackup),
+    /// Checks the repository now, as the cluster does weekly
+    Check,
     /// Restores everything, usually on a new cluster
     Restore(restore::RestoreArguments),
     /// Ends backups, and the warning that there are none; deletes no backup
@@ -85,6 +87,7 @@ pub async fn run(context: &CommandContext, arguments: BackupArguments) -> Comman
         BackupSubcommand::Now(arguments) => list::back_up(context, arguments).await?,
         BackupSubcommand::List(repository) => list::list(context, &repository).await?,
         BackupSubcommand::Inspect(backup) => list::inspect(context, &backup).await?,
+        BackupSubcommand::Check => list::check(context).await?,
         BackupSubcommand::Restore(arguments) => restore::run(context, &arguments).await?,
         BackupSubcommand::Disable => setup::disable(context).await?,
         BackupSubcommand::Password { all: false } => setup::print_password(context).await?,
