@@ -170,7 +170,10 @@ impl ErrorOutput {
                     format!("cannot reach the repository {location}: {}", shown(line)),
                 ),
             }
-        } else if let Some(line) = find(&["returned error, retrying"]) {
+        } else if let (Some(line), None) = (
+            find(&["returned error, retrying"]),
+            find(&["repository contains errors"]),
+        ) {
             (
                 ResticFault::Other,
                 format!("cannot reach the repository {location}: {}", shown(line)),

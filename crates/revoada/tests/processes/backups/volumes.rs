@@ -70,7 +70,7 @@ async fn two_volumes_of_a_service_are_backed_up_at_one_instant_and_restored() {
         .await;
 
     host.revoada("backup check");
-    host.does("mv $(find repository/data -type f | head -1) lost-pack");
+    host.does("rm -f repository/index/*");
     host.revoada_refuses("backup check", "the check of the repository failed");
     let health = host.does("! revoada --dir node health -o json");
     assert!(
