@@ -214,6 +214,13 @@ fn a_service_chooses_how_it_is_backed_up() {
     assert_eq!(method("x-revoada: {backup: skip}"), BackupMethod::Skip);
     let dump = method("x-revoada: {backup: {dump: 'pg_dump -f $$OUT'}}");
     assert_eq!(dump, BackupMethod::Dump("pg_dump -f $OUT".to_owned()));
+    assert_eq!(
+        method("x-revoada: {backup: {method: live, skip: [/media]}}"),
+        BackupMethod::Live
+    );
+    assert_eq!(method("x-revoada: {backup: {skip: /media}}"), BackupMethod::Pause);
+    let relative = empty().problems(&service("x-revoada: {backup: {skip: [media]}}"));
+    assert!(relative.contains("is not the target of a mount"), "{relative}");
     let expected = "services.a.x-revoada.backup: \"never\" is not pause, live, skip or { dump: COMMAND }";
     assert_eq!(empty().problems(&service("x-revoada: {backup: never}")), expected);
 }

@@ -7,9 +7,10 @@ use super::reader::PodReader;
 
 const METHOD_ANNOTATION: &str = "revoada.dev/backup";
 const DUMP_ANNOTATION: &str = "revoada.dev/backup-dump";
+const SKIP_ANNOTATION: &str = "revoada.dev/backup-skip";
 
 impl PodReader<'_> {
-    /// Adds the annotations to the metadata of the Pod's group.
+    /// Adds the annotations to the metadata of the Pod's group, and of its tasks.
     pub(super) fn add_backup_options(&mut self, group: &mut Value) {
         let annotations = &self.metadata["annotations"];
         match annotations[METHOD_ANNOTATION].as_str().and_then(BackupMethod::named) {
@@ -21,6 +22,12 @@ impl PodReader<'_> {
         }
         if let Some(command) = annotations[DUMP_ANNOTATION].as_str() {
             MetaEntry::Backup(&BackupMethod::Dump(command.to_owned())).write_to(group);
+        }
+        if let Some(targets) = annotations[SKIP_ANNOTATION].as_str() {
+            let targets: Vec<&str> = targets.split(',').map(str::trim).collect();
+            for task in group["Tasks"].as_array_mut().into_iter().flatten() {
+                MetaEntry::BackupSkips(&targets).write_to(task);
+            }
         }
     }
 }

@@ -37,6 +37,8 @@ pub enum MetaEntry<'a> {
     Mirrors(&'a BTreeMap<String, MirrorOptions>),
     /// The method for backups. A dump has an entry of its own, which wins over the other methods.
     Backup(&'a BackupMethod),
+    /// The targets of the task's mounts that backups leave out. They have no commas.
+    BackupSkips(&'a [&'a str]),
     /// The build of the task's image.
     Image(&'a RecordedImage),
 }
@@ -69,6 +71,10 @@ impl MetaEntry<'_> {
             }
             Self::Backup(method @ BackupMethod::Dump(_)) => (key::BACKUP_DUMP, method.text().to_owned()),
             Self::Backup(method) => (key::BACKUP, method.text().to_owned()),
+            Self::BackupSkips(targets) => (
+                key::BACKUP_SKIP,
+                joined(targets.iter().map(|one| (*one).to_owned()), ",")?,
+            ),
             Self::Image(image) => (key::IMAGE, image.as_str().to_owned()),
         })
     }

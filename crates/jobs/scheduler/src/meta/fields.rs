@@ -110,6 +110,8 @@ pub struct TaskFields {
     pub image: Option<RecordedImage>,
     /// Its own method for backups.
     pub backup: Option<BackupMethod>,
+    /// The targets of its mounts that have opted out of backups.
+    pub backup_skips: Vec<String>,
 }
 
 impl MetaFields for TaskFields {
@@ -118,6 +120,7 @@ impl MetaFields for TaskFields {
             depends_on: values::list(value_of(key::DEPENDS_ON), StartDependency::read),
             restart: value_of(key::RESTART).map(RestartedExits::read),
             image: value_of(key::IMAGE).map(|text| RecordedImage(text.to_owned())),
+            backup_skips: values::list(value_of(key::BACKUP_SKIP), str::to_owned),
             backup: values::backup(value_of(key::BACKUP), value_of(key::BACKUP_DUMP)),
         }
     }

@@ -24,6 +24,7 @@ mod key {
     pub const ALIASES: &str = "revoada.aliases";
     pub const BACKUP: &str = "revoada.backup";
     pub const BACKUP_DUMP: &str = "revoada.backup-dump";
+    pub const BACKUP_SKIP: &str = "revoada.backup-skip";
     pub const DEADLINE_SECONDS: &str = "revoada.deadline-seconds";
     pub const DEPENDS_ON: &str = "revoada.depends-on";
     pub const FAILURES_MAX: &str = "revoada.failures-max";

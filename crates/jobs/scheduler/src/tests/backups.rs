@@ -37,6 +37,19 @@ fn a_volume_is_left_out_only_if_its_service_says_so() {
 }
 
 #[test]
+fn one_mount_opts_out_by_its_target() {
+    for (targets, expected) in [("/other, /data/", true), ("/other", false)] {
+        let mut bench = SchedulerBench::new(1);
+        database(&mut bench, &json!({"revoada.backup-skip": targets}));
+        assert_eq!(
+            bench.state.is_left_out_of_backups(&record(&bench)),
+            expected,
+            "{targets}"
+        );
+    }
+}
+
+#[test]
 fn a_backup_needs_a_volume_until_its_job_opts_out_or_gives_it_up() {
     let mut bench = SchedulerBench::new(1);
     database(&mut bench, &json!({META_BACKUP: "skip"}));

@@ -1,24 +1,25 @@
 //! The part of the scheduler in backups: what they leave out, and the records after a backup and after a restore.
 
+use super::backup_skips::{backed_up_part, skips_image_folder};
 use super::commands::GroupMounts;
 use super::data_claims::{NAMED_VOLUME, volumes_of};
-use crate::{
-    BackupMethod, HostData, JobRecord, JobSpec, RestoredVolume, TaskGroup, VolumeKey, VolumeRecord, VolumeStatus,
-    WorkNode, WorkState,
-};
-
-/// Returns true if all tasks of a group have opted out of backups.
-fn opts_out(job: &JobSpec, group: &TaskGroup) -> bool {
-    let mut methods = group.tasks.iter().map(|task| BackupMethod::of(job, group, task));
-    methods.all(|method| method == BackupMethod::Skip)
-}
+use crate::{HostData, JobRecord, RestoredVolume, VolumeKey, VolumeRecord, VolumeStatus, WorkNode, WorkState};
 
 impl WorkState {
     /// Returns true if stored jobs use a volume, and all of them have opted out of backups.
     pub fn is_left_out_of_backups(&self, volume: &VolumeRecord) -> bool {
         let mut users = self.mounts_in(&volume.key.namespace);
         users.retain(|group| group.uses(volume));
-        !users.is_empty() && users.iter().all(|user| opts_out(user.job, user.group))
+        let opts_out = |user: &GroupMounts<'_>| {
+            let is_skipped = volume
+                .image
+                .as_ref()
+                .is_some_and(|owner| skips_image_folder(user.group, &owner.folder));
+            is_skipped
+                || backed_up_part(user.job, user.group)
+                    .is_none_or(|part| !GroupMounts::new(user.job, &part).uses(volume))
+        };
+        !users.is_empty() && users.iter().all(opts_out)
     }
 
     /// Returns true if a backup without a volume is incomplete: a stored job or a PersistentVolume needs it, and has not opted out.
@@ -38,13 +39,16 @@ impl WorkState {
         let jobs = self.all::<JobRecord>().filter_map(|job| self.newest_version(&job.key));
         for job in jobs.map(|version| &version.job).filter(|job| job.parent_id.is_empty()) {
             for group in &job.task_groups {
+                let backed_up = backed_up_part(job, group)
+                    .map(|part| volumes_of(&part, 0))
+                    .unwrap_or_default();
                 let places = volumes_of(group, 0).into_iter();
                 let places = places.filter(|place| !place.starts_with(NAMED_VOLUME));
                 found.extend(places.map(|place| HostData {
                     namespace: job.namespace.clone(),
                     job: job.id.clone(),
                     group: group.name.clone(),
-                    is_left_out: place == HostData::STICKY_DISK || opts_out(job, group),
+                    is_left_out: place == HostData::STICKY_DISK || !backed_up.contains(&place),
                     place,
                 }));
             }

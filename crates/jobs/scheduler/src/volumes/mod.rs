@@ -1,6 +1,7 @@
 //! Data on nodes: volumes, host paths, and their moves and backups. `mirrors` has the mirrored volumes.
 
 pub(crate) mod backup_records;
+pub(crate) mod backup_skips;
 pub(crate) mod backups;
 pub(crate) mod bound;
 pub(crate) mod commands;
