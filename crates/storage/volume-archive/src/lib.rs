@@ -15,6 +15,7 @@ mod frames;
 mod instant;
 mod pack;
 mod reader;
+mod spare_room;
 mod survey;
 #[cfg(test)]
 mod tests;

@@ -16,6 +16,8 @@ use crate::error::{ArchiveError, refused, unreadable};
 const BAD_NUMBER: ArchiveError = ArchiveError::Invalid("a header has an invalid number");
 const BAD_RECORD: ArchiveError = ArchiveError::Invalid("an extended header has an invalid record");
 const BAD_MAP: ArchiveError = ArchiveError::Invalid("a sparse file has an invalid map, or too many holes");
+/// The most zeros behind the end. tar fills its last record with them, which has 10 KiB by default.
+const PADDING_BYTES_MAX: usize = 16 << 20;
 
 pub(crate) struct TarReader<'a> {
     input: BufReader<&'a mut dyn Read>,
@@ -197,10 +199,15 @@ impl<'a> TarReader<'a> {
         }
         self.read(&mut [0; BLOCK_BYTES])?;
         // Reading to the end also checks gzip's checksum.
-        for byte in self.input.by_ref().bytes() {
-            if byte.map_err(unreadable)? != 0 {
-                return Err(ArchiveError::Invalid("there is data behind its end"));
-            }
+        let mut padding = Vec::new();
+        let mut rest = self.input.by_ref().take(PADDING_BYTES_MAX as u64 + 1);
+        rest.read_to_end(&mut padding).map_err(unreadable)?;
+        if padding.iter().any(|byte| *byte != 0) {
+            return Err(ArchiveError::Invalid("there is data behind its end"));
+        } else if padding.len() > PADDING_BYTES_MAX {
+            return Err(ArchiveError::Invalid(
+                "there are more than 16 MiB of zeros behind its end",
+            ));
         }
         Ok(None)
     }

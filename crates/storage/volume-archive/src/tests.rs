@@ -263,6 +263,12 @@ fn a_truncated_or_damaged_stream_is_an_error() {
     }
 }
 
+#[test]
+fn endless_zeros_are_no_archive() {
+    let error = import(TempDir::new().unwrap().path(), &mut io::repeat(0)).unwrap_err();
+    assert!(error.to_string().ends_with("of zeros behind its end"), "{error}");
+}
+
 /// Runs a script in a folder when the archive's data begins.
 struct Meddler<'a>(Option<(&'a Path, &'a str)>, Vec<u8>);
 

@@ -9,6 +9,7 @@ use crate::entry::{ArchiveSummary, CHUNK_BYTES};
 use crate::error::{ArchiveError, unreadable};
 use crate::frames::{FrameReader, FrameWriter};
 use crate::pack::{FileChanges, pack};
+use crate::spare_room::WithinRoom;
 use crate::unpack::unpack;
 
 const GZIP_MAGIC: &[u8] = b"\x1f\x8b";
@@ -60,7 +61,7 @@ pub fn import(root: &Path, input: &mut dyn Read) -> Result<ArchiveSummary, Archi
     }
     let whole = start.as_slice().chain(input);
     if start.starts_with(GZIP_MAGIC) {
-        return unpack(root, &mut MultiGzDecoder::new(whole));
+        return unpack(root, &mut WithinRoom::new(MultiGzDecoder::new(whole), root));
     }
-    unpack(root, &mut { whole })
+    unpack(root, &mut WithinRoom::new(whole, root))
 }

@@ -1,5 +1,7 @@
 //! Mirrored volumes under real containers, on hosts that each have a podman of their own.
 
+mod replacement;
+
 use std::fs;
 use std::io::Read as _;
 use std::process::{Command, Stdio};

@@ -7,12 +7,14 @@ use clap::Args;
 use futures::{StreamExt as _, stream};
 use revoada::client::nomad::NomadRequest;
 use revoada_core::error::ErrorKind;
+use revoada_core::text::shell_word;
 use revoada_scheduler::VolumeTransfer;
 use serde_json::Value;
 
 use super::transfer::{call_transfer, follow, report, require_success};
 use super::{NamedVolume, call};
 use crate::commands::apps::job::api::if_found;
+use crate::commands::interruption::Interruption;
 use crate::commands::resources::content::add::{open, read_in_thread};
 use crate::commands::resources::content::progress_bar;
 use crate::connect::CommandContext;
@@ -44,7 +46,17 @@ pub async fn run(context: &CommandContext, arguments: &ImportArguments) -> Resul
     }
     let request = NomadRequest::put(&["revoada", "volume", &volume.name, "import"], &Value::Null);
     let request = volume.request(request.with("replace", &(exists || arguments.yes).to_string()));
-    match send_archive(context, &request, input, size_bytes, path).await {
+    let mut interruption = Interruption::listen_except_hangup()?;
+    let ended = tokio::select! {
+        ended = send_archive(context, &request, input, size_bytes, path) => ended,
+        () = interruption.received() => {
+            let (name, namespace) = (shell_word(&volume.name), shell_word(&volume.namespace));
+            let message = "interrupted; the import goes on only if the cluster has the whole archive";
+            return Err(CliError::new(ErrorKind::OutcomeUnknown, message)
+                .hint(format!("to end it then, run: revoada volume cancel {name} -n {namespace}")));
+        }
+    };
+    match ended {
         Err(error) if error.kind() == ErrorKind::Conflict && !exists => Err(error.hint("run the command again")),
         ended => report(context, &ended?),
     }
