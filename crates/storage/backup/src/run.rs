@@ -183,10 +183,11 @@ impl BackupAttempt<'_> {
         self.progress.step("backing up the cluster's snapshot");
         let folder = HeadFolder::create(&node.parts.folder).await?;
         if let Some(((_, before), (_, state))) = jobs.zip(node.jobs().await?) {
-            for record in state
-                .all::<VolumeRecord>()
-                .filter(|record| record.status != VolumeStatus::Deleting && holds_volume(self.job, &state, record))
-            {
+            for record in state.all::<VolumeRecord>().filter(|record| {
+                record.status != VolumeStatus::Deleting
+                    && !record.is_replaced()
+                    && holds_volume(self.job, &state, record)
+            }) {
                 let has_moved = backup.volumes.iter().any(|held| {
                     held.origin.is_named_as(&record.key) && state.get::<VolumeRecord>(&held.origin.key).is_none()
                 });

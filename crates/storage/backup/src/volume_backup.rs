@@ -111,7 +111,9 @@ impl VolumeBackup<'_> {
         let mut by_node: BTreeMap<WorkId, Vec<Arc<VolumeRecord>>> = BTreeMap::new();
         for record in self.state.all::<VolumeRecord>() {
             match obstacle(self.state, record) {
-                _ if record.status == VolumeStatus::Deleting || !holds_volume(self.job, self.state, record) => {}
+                _ if record.status == VolumeStatus::Deleting
+                    || record.is_replaced()
+                    || !holds_volume(self.job, self.state, record) => {}
                 Some(reason) => note_lacking(report, self.state, record, reason),
                 None => by_node.entry(record.key.node).or_default().push(Arc::clone(record)),
             }

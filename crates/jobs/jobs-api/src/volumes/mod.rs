@@ -1,7 +1,7 @@
 //! The routes of volumes, below `/v1/revoada/`, because Nomad's own are those of CSI.
 
-pub(crate) mod creation;
 mod conversions;
+pub(crate) mod creation;
 mod mirror_questions;
 pub(crate) mod mirrors;
 pub(crate) mod transfers;
