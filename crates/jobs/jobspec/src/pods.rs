@@ -208,12 +208,12 @@ impl PodReader<'_> {
                 RestartedExits::Always
             }
         };
-        let tasks = self.tasks(restart);
+        let mut tasks = self.tasks(restart);
         let mut group = json!({"Name": self.name});
         MetaEntry::Restart(restart).write_to(&mut group);
         MetaEntry::FromPod.write_to(&mut group);
         group["Meta"][environment::DOLLAR_KEY] = "$".into();
-        self.add_backup_options(&mut group);
+        self.add_backup_options(&mut group, &mut tasks);
         MetaEntry::Mirrors(&self.mirrors).write_to(&mut group);
         let [own, of_resource] =
             [self.metadata, &self.resource["metadata"]].map(|metadata| &metadata["annotations"][FENCE_ANNOTATION]);

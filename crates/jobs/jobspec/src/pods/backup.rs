@@ -11,7 +11,7 @@ const SKIP_ANNOTATION: &str = "revoada.dev/backup-skip";
 
 impl PodReader<'_> {
     /// Adds the annotations to the metadata of the Pod's group, and of its tasks.
-    pub(super) fn add_backup_options(&mut self, group: &mut Value) {
+    pub(super) fn add_backup_options(&mut self, group: &mut Value, tasks: &mut [Value]) {
         let annotations = &self.metadata["annotations"];
         match annotations[METHOD_ANNOTATION].as_str().and_then(BackupMethod::named) {
             Some(method) => MetaEntry::Backup(&method).write_to(group),
@@ -25,7 +25,7 @@ impl PodReader<'_> {
         }
         if let Some(targets) = annotations[SKIP_ANNOTATION].as_str() {
             let targets: Vec<&str> = targets.split(',').map(str::trim).collect();
-            for task in group["Tasks"].as_array_mut().into_iter().flatten() {
+            for task in tasks {
                 MetaEntry::BackupSkips(&targets).write_to(task);
             }
         }
