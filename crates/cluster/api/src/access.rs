@@ -65,6 +65,7 @@ impl RoutePermission {
             }
             (_, "nomad" | "content", ..) => Self::InHandler,
             (true, "ingress", "", _) => Self::InHandler,
+            (false, "backup", "new-host-paths", "") => Self::InHandler,
             // The registry of images.
             _ if path.starts_with("/v2/") => Self::InHandler,
             // A ticket for the web page grants nothing that its caller does not have.

@@ -121,7 +121,7 @@ impl AuditedRequest {
             (_, "pods", name, _) => (Refused, "logs", "Pod", name),
             (true, "snapshot", ..) => (Refused, "snapshot", "Cluster", ""),
             (false, "snapshot", ..) => (Refused, "restore", "Cluster", ""),
-            (_, "backup", "list" | "inspect", _) => (Refused, "get", "Backup", ""),
+            (_, "backup", "list" | "inspect" | "host-paths" | "new-host-paths", _) => (Refused, "get", "Backup", ""),
             (_, "backup", "setup", _) => (Always, "setup", "Backup", ""),
             (_, "backup", "check", _) => (Always, "check", "Backup", ""),
             (_, "backup", "disable", _) => (Always, "disable", "Backup", ""),

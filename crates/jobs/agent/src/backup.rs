@@ -1,4 +1,4 @@
-//! Backups of this node's volumes with restic, and restores into new volumes.
+//! Backups of this node's volumes and host paths with restic, and their restores.
 //!
 //! restic reads one file after the other, so by itself it stores no single instant. A first pass stores nearly all data while
 //! the containers run. Then the volume's writers are paused, and a second pass reads only the files that have changed. The
@@ -7,21 +7,24 @@
 //! Volumes with a common writer, such as the tables and the log of a database, share one pause.
 
 pub(crate) mod freeze;
+mod host_path;
+pub(crate) mod host_restore;
 pub(crate) mod messages;
 pub(crate) mod mount;
 mod passes;
 pub(crate) mod pause;
+pub(crate) mod put_back;
 mod store;
 mod writers;
 
-use revoada_restic::ResticError;
+use revoada_restic::{Restic, ResticError, ResticRepository};
 use revoada_scheduler::NodeFingerprint;
 use revoada_volume_archive::ArchiveSummary;
 use tokio::sync::mpsc::UnboundedSender;
 
 use self::messages::{NodeBackupEvent, NodeBackupOrder, VolumeRestoreOrder};
 use self::passes::NodeBackup;
-use self::store::{VolumeAccess, VolumeStore};
+use self::store::{FOLDER, VolumeAccess, VolumeStore};
 use crate::allocation::AgentShared;
 use crate::containers::engine::EngineCallError;
 use crate::driver::TaskSetupError;
@@ -52,6 +55,11 @@ pub(crate) enum VolumeBackupError {
     PauseTooLong(humantime::Duration),
     #[error("its files changed during the pause, so a program outside its services writes to it")]
     ChangedInPause,
+    /// A host path is one that no backup reads, or that no restore replaces, for this reason.
+    #[error("{0}")]
+    LeftOut(&'static str),
+    #[error("it does not exist; mount its disk, or leave it out with `x-revoada: {{ backup: {{ skip: [TARGET] }} }}`")]
+    Missing,
 }
 
 /// The ways to do without a pause.
@@ -93,12 +101,20 @@ pub(crate) async fn back_up_unless_shutting_down(
     }
 }
 
+fn restic_of(agent: &AgentShared, repository: ResticRepository) -> Result<Restic, ResticError> {
+    Restic::find(repository, &agent.settings.folder.join(FOLDER).join("cache"))
+}
+
 /// Backs up the volumes of an order, and sends a result for each.
 async fn back_up(agent: &AgentShared, order: NodeBackupOrder, events: &UnboundedSender<NodeBackupEvent>) {
-    match VolumeStore::open(agent, order.repository.clone()).await {
-        Ok(mut store) => {
-            store.restic = store.restic.locking_as(&order.lock_name);
-            NodeBackup::new(store, &order, events).run().await;
+    let has_volumes = order.volumes.iter().any(|volume| volume.host_path.is_none());
+    let store = VolumeStore::open(agent, order.repository.folder(), has_volumes).await;
+    let opened = store.and_then(|store| Ok((store, restic_of(agent, order.repository.clone())?)));
+    match opened {
+        Ok((store, restic)) => {
+            NodeBackup::new(store, restic.locking_as(&order.lock_name), &order, events)
+                .run()
+                .await
         }
         Err(error) => {
             for volume in 0..order.volumes.len() {
@@ -115,10 +131,13 @@ pub(crate) async fn restore(
     engine_name: &str,
     order: VolumeRestoreOrder,
 ) -> Result<ArchiveSummary, VolumeBackupError> {
-    let store = VolumeStore::open(agent, order.repository).await?;
-    let volume = store.volume(engine_name, ["restores", engine_name]).await?;
+    let (store, restic) = (
+        VolumeStore::open(agent, None, true).await?,
+        restic_of(agent, order.repository)?,
+    );
+    let volume = store.volume(engine_name, &["restores", engine_name]).await?;
     let launcher = store.launcher(&volume, VolumeAccess::Write);
-    let restored = store.restic.restore(&launcher, &order.snapshot, &volume.place).await;
+    let restored = restic.restore(&launcher, &order.snapshot, &volume.place).await;
     drop(tokio::fs::remove_dir_all(&volume.place).await);
     restored?;
     store.survey(FINISH_RESTORE, &volume, 0).await

@@ -27,12 +27,13 @@ pub fn helper_main(arguments: &[OsString]) -> ExitCode {
         (Some("supervise"), [folder]) => supervisor::supervise_main(folder.as_ref()),
         (Some("guard"), [device]) => guard::guard_main(device.as_ref()),
         (Some("volume"), [mode, folder]) => crate::volume_program::main(mode, folder.as_ref()),
-        (Some("survey"), [mode, folder, since_ns]) => {
-            crate::volume_program::survey_main(mode, folder.as_ref(), since_ns)
+        (Some("survey"), [mode, folder, since_ns, skipped @ ..]) => {
+            crate::volume_program::survey_main(mode, folder.as_ref(), since_ns, skipped)
         }
         (Some("mounted"), [access, volume, place, command @ ..]) => {
             backup::mount::main(access, volume.as_ref(), place.as_ref(), command)
         }
+        (Some("put-back"), [step, work, path]) => backup::put_back::main(step, work.as_ref(), path.as_ref()),
         (Some("pause"), [folder, limit_ms, containers @ ..]) => {
             backup::pause::main(folder.as_ref(), limit_ms, containers)
         }

@@ -3,6 +3,7 @@
 //! The routes see the agent through one trait. They check no permissions: the leader does, before it forwards a request.
 //! Rejected: a listener on each node for these, which would need the users' tokens on untrusted nodes.
 
+mod backup_paths;
 mod exec;
 mod files;
 mod host_paths;
@@ -124,6 +125,14 @@ impl NodeAgent {
         }
         if request.uri().path() == "/v1/client/volume-backup" {
             let answer = volume_data::back_up(self.clone(), request.into_body()).await;
+            return answer.unwrap_or_else(ClientRefusal::into_answer);
+        }
+        if request.uri().path() == "/v1/client/backup-paths" {
+            let answer = Box::pin(backup_paths::examine(self.shared(), request.into_body())).await;
+            return answer.unwrap_or_else(ClientRefusal::into_answer);
+        }
+        if request.uri().path() == "/v1/client/restore-path" {
+            let answer = Box::pin(backup_paths::restore(self.shared(), request.into_body())).await;
             return answer.unwrap_or_else(ClientRefusal::into_answer);
         }
         if request.uri().path() == "/v1/client/usage" {

@@ -7,9 +7,10 @@ use std::ffi::OsString;
 use std::fs::File;
 use std::io;
 use std::os::fd::AsFd as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use revoada_volume_archive::{ArchiveFailure, FileChanges};
+use revoada_volume_archive::{ArchiveFailure, FileChanges, FileTree};
 
 use crate::containers::engine::{EngineClient, inherited_environment};
 use crate::driver::CommandLine;
@@ -25,7 +26,7 @@ pub(crate) const IMPORT: &str = "import";
 /// Counts the inodes and blocks of the volume's files, and writes the result in JSON.
 pub(crate) const MEASURE: &str = "measure";
 
-/// For `revoada task survey MODE FOLDER SINCE_NS`: counts the changed files, and writes the result in JSON.
+/// For `revoada task survey MODE PATH SINCE_NS SKIPPED…`: counts the changed files, and writes the result in JSON.
 pub(crate) const COUNT_CHANGED: &str = "count-changed";
 /// Renews their change times, and writes the same.
 pub(crate) const MARK_CHANGED: &str = "mark-changed";
@@ -33,6 +34,8 @@ pub(crate) const MARK_CHANGED: &str = "mark-changed";
 pub(crate) const FINISH_RESTORE: &str = "finish-restore";
 /// Syncs the volume's file system, and writes the same.
 pub(crate) const SYNC: &str = "sync";
+/// Adds up the sizes for at most that many nanoseconds, and writes the same.
+pub(crate) const MEASURE: &str = "measure";
 
 /// The node cannot reach the files of its engine's volumes.
 #[derive(Debug, thiserror::Error)]
@@ -61,11 +64,17 @@ pub(crate) fn launcher(program: &Path, engine: Option<&EngineClient>) -> Result<
     }
 }
 
-pub(crate) fn survey_main(mode: &OsString, folder: &Path, since_ns: &OsString) -> io::Result<()> {
-    let since_ns = since_ns.to_string_lossy().parse().map_err(io::Error::other)?;
+pub(crate) fn survey_main(mode: &OsString, folder: &Path, since_ns: &OsString, skipped: &[OsString]) -> io::Result<()> {
+    let skipped: Vec<PathBuf> = skipped.iter().map(PathBuf::from).collect();
+    let tree = FileTree {
+        root: folder,
+        skipped: &skipped,
+    };
+    let since_ns: u64 = since_ns.to_string_lossy().parse().map_err(io::Error::other)?;
     let result = match mode.to_str() {
-        Some(COUNT_CHANGED) => revoada_volume_archive::count_changed(folder, since_ns),
-        Some(MARK_CHANGED) => revoada_volume_archive::mark_changed(folder, since_ns),
+        Some(COUNT_CHANGED) => revoada_volume_archive::count_changed(tree, since_ns),
+        Some(MARK_CHANGED) => revoada_volume_archive::mark_changed(tree, since_ns),
+        Some(MEASURE) => revoada_volume_archive::measure(tree, Duration::from_nanos(since_ns)),
         Some(FINISH_RESTORE) => revoada_volume_archive::finish_restore(folder),
         Some(SYNC) => {
             rustix::fs::syncfs(File::open(folder)?)?;

@@ -29,12 +29,13 @@ mod successor;
 pub use forwarding::NOMAD_PATH;
 pub use image_digests::PushedTags;
 pub use images::images_of_jobs;
-pub use leader::{JobsLeader, LeaderSettings, StaleReads, restored_volumes_announcement};
+pub use leader::{JobsLeader, LeaderSettings, StaleReads, restored_places_announcement};
 pub use message::nomad_refusal;
 pub use revoada_agent::{
     AgentRole, AgentSettings, CopyMethod, LoopbackRegistry, MirrorKey, NodeAddress, NodeBackupEvent, NodeBackupOrder,
     OrderedVolume, PodVolumeUse, PublishError, SavedVolume, VolumeRestoreOrder,
 };
+pub use revoada_agent::{HostPathFacts, HostPathQuestion, HostPathRestoreOrder, OrderedHostPath};
 pub use revoada_jobs_api::{JobsMember, WorkFailure};
 pub use revoada_scheduler::{HostVolume, WorkId};
 pub use roster::WorkRoster;

@@ -3,6 +3,7 @@
 //! | snapshot | files | tags beside `revoada` and `cluster=DIGEST` |
 //! |---|---|---|
 //! | a volume | `/data` | `backup=ID`, `volume=NAMESPACE/NAME`, `method=…`, `origin=JSON` |
+//! | a host path | `/data` | `backup=ID`, `path=PATH`, `method=…`, `path-origin=JSON`, and `single-file` if it is one |
 //! | the images and files | `/content.tar` | `content=DIGEST`; backups with the same content share it |
 //! | the head of a backup | `/cluster.snap`, `/backup.json`, `/certificates.json` | `backup=ID`, `head=JSON`, and `holds=SNAPSHOT` for each part |
 //! | the head of a job's backup | `/backup.json` | the same with `job-head=JSON`, so that 0.8.0 never takes it for a cluster's |
@@ -14,9 +15,11 @@ use std::collections::BTreeMap;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use revoada_content::ContentItem;
 use revoada_core::timestamp::Timestamp;
-use revoada_jobs::CopyMethod;
+use revoada_jobs::{CopyMethod, OrderedHostPath};
 use revoada_restic::{Restic, ResticSnapshot};
-use revoada_scheduler::{DEFAULT_NAMESPACE, NamespacedName, VolumeKey, VolumeOwner, VolumeRecord};
+use revoada_scheduler::{
+    DEFAULT_NAMESPACE, HostPathOrigin, NamespacedName, VolumeKey, VolumeOwner, VolumeRecord, WrittenHostPath,
+};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -49,6 +52,9 @@ pub(crate) struct BackupManifest {
     pub has_certificates: bool,
     /// The records of volumes in its snapshot, also of those that it lacks.
     pub records: Vec<VolumeRecord>,
+    /// The host paths that its jobs need, also those that it lacks.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub host_paths: Vec<WrittenHostPath>,
     /// The items of its `content.tar`, in their order.
     pub content: Vec<ContentItem>,
 }
@@ -85,6 +91,16 @@ pub(crate) struct VolumeSnapshot {
     pub method: CopyMethod,
 }
 
+/// The snapshot of a host path.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct PathSnapshot {
+    pub id: String,
+    pub origin: HostPathOrigin,
+    pub method: CopyMethod,
+    /// It is that of a single file. Only the repository's tags tell.
+    pub is_file: bool,
+}
+
 /// The snapshot of the images and files.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct ContentSnapshot {
@@ -104,6 +120,7 @@ pub(crate) struct StoredBackup {
     /// This cluster has made it.
     pub is_own: bool,
     pub volumes: Vec<VolumeSnapshot>,
+    pub paths: Vec<PathSnapshot>,
     pub content: Option<ContentSnapshot>,
     /// Some of its snapshots were deleted.
     pub is_expired: bool,
@@ -161,6 +178,14 @@ impl ClusterTags<'_> {
         self.with([tag("backup", backup), tag("volume", &name), json_tag("origin", origin)])
     }
 
+    pub fn of_path(&self, backup: &str, origin: &HostPathOrigin) -> Vec<String> {
+        self.with([
+            tag("backup", backup),
+            tag("path", &origin.path),
+            json_tag("path-origin", origin),
+        ])
+    }
+
     pub fn of_content(&self, digest: &str) -> Vec<String> {
         self.with([tag("content", digest)])
     }
@@ -194,7 +219,10 @@ impl StoredBackup {
     /// Returns the ids of its snapshots, without its head.
     pub fn parts(&self) -> impl Iterator<Item = &str> {
         let volumes = self.volumes.iter().map(|volume| volume.id.as_str());
-        volumes.chain(self.content.iter().map(|content| content.id.as_str()))
+        let paths = self.paths.iter().map(|path| path.id.as_str());
+        volumes
+            .chain(paths)
+            .chain(self.content.iter().map(|content| content.id.as_str()))
     }
 
     pub fn time(&self) -> String {
@@ -265,11 +293,19 @@ impl BackupCatalog {
                     continue;
                 };
                 let id = held.to_owned();
+                let has_tag = |wanted: &str| part.tags.iter().any(|tag| tag == wanted);
+                let method = CopyMethod::ALL.into_iter().find(|method| has_tag(method.tag()));
+                let method = method.unwrap_or(CopyMethod::Live);
                 if let Some(origin) = json_value(part, "origin") {
-                    let mut methods = CopyMethod::ALL.into_iter();
-                    let method = methods.find(|method| part.tags.iter().any(|tag| tag == method.tag()));
-                    let method = method.unwrap_or(CopyMethod::Live);
                     backup.volumes.push(VolumeSnapshot { id, origin, method });
+                } else if let Some(origin) = json_value(part, "path-origin") {
+                    let is_file = has_tag(OrderedHostPath::FILE_TAG);
+                    backup.paths.push(PathSnapshot {
+                        id,
+                        origin,
+                        method,
+                        is_file,
+                    });
                 } else if let Some(digest) = values(part, "content").next().map(str::to_owned) {
                     backup.content = Some(ContentSnapshot { id, digest });
                 }
@@ -355,6 +391,26 @@ mod tests {
         assert!(refusal.message.contains("revoada job restore"), "{refusal}");
         let all = catalog.with_job_backups();
         assert_eq!(Vec::from_iter(all.own().map(|one| one.head.time_ms)), [3, 2, 1]);
+    }
+
+    #[test]
+    fn tags_give_back_a_host_path_which_is_no_volume() {
+        let (tags, mut backup) = (ClusterTags("c1"), StoredBackup::default());
+        let mut path = PathSnapshot {
+            id: "p".to_owned(),
+            is_file: true,
+            ..PathSnapshot::default()
+        };
+        path.origin.path = "/srv/a, b.db".to_owned();
+        let mut of_path = tags.of_path("b1", &path.origin);
+        of_path.extend([CopyMethod::Instant.tag(), OrderedHostPath::FILE_TAG].map(str::to_owned));
+        backup.paths.push(path);
+        let snapshots = [("p", of_path), ("h", tags.of_head(&backup))].map(|(id, tags)| ResticSnapshot {
+            short_id: id.to_owned(),
+            tags,
+        });
+        let read = BackupCatalog::of(&snapshots, "c1").backups.remove(0);
+        assert_eq!((read.paths, read.volumes.len()), (backup.paths, 0));
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The restore of a whole cluster: the images and files, then the volumes, and last the snapshot with the jobs.
+//! The restore of a whole cluster: the images and files, then the volumes and host paths, and last the snapshot with the jobs.
 //!
 //! So no job exists before its data does, and a restore that fails can be run again.
 
@@ -9,15 +9,15 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use revoada_core::keyspace::{KeyRange, RangeQuery, space};
+use revoada_core::keyspace::{KeyRange, RangeQuery, TxnOp, space};
 use revoada_core::resource::RESOURCE_PREFIX;
 use revoada_core::text::counted;
-use revoada_jobs::restored_volumes_announcement;
+use revoada_jobs::restored_places_announcement;
 use revoada_node::leadership::LeaderTerm;
 use revoada_restic::Restic;
 use revoada_scheduler::{
     JobRecord, JobVariable, RestoredVolume, VolumeKey, VolumeRecord, VolumeStatus, VolumeTransfer, WorkId, WorkNode,
-    WorkState,
+    WorkNodeStatus, WorkState, WrittenHostPath,
 };
 use revoada_store::access::AuthenticatedCaller;
 use revoada_store::access::users::SnapshotUsers;
@@ -27,13 +27,16 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::runtime::Handle;
 
 use crate::catalog::{BackupCatalog, SNAPSHOT_FILE, StoredBackup, VolumeOrigin, VolumeSnapshot};
+use crate::host_path_restore::HostPathPlan;
 use crate::node::{BackupNode, ProgressReporter};
 use crate::records::{BackupAbsence, BackupRecords};
 use crate::run::HeadFolder;
 use crate::stopped_jobs::{StoppedJobs, jobs_using};
 use crate::volume_backup::describe;
 use crate::volume_restore::{PlannedVolume, files_of, no_node, possible_nodes, warnings_of};
-use crate::{BackupChoice, BackupFailure, ClusterRestoreRequest, RestoreOutcome, RestoreReport, content};
+use crate::{
+    BackupChoice, BackupFailure, ClusterRestoreOutcome, ClusterRestoreRequest, RestoreOutcome, RestoreReport, content,
+};
 
 /// The longest wait for the deletion of the volumes that were replaced. The restore of the snapshot forgets them.
 const DELETION_WAIT_MAX: Duration = Duration::from_secs(30);
@@ -81,15 +84,16 @@ fn choose<'a>(
     }
 }
 
-/// Gives each node of a backup one of `nodes`: itself, or else the one of its name, or else one that has got the fewest.
-fn match_nodes(records: &[&VolumeRecord], nodes: &[&WorkNode]) -> BTreeMap<WorkId, WorkId> {
+/// Gives each node of a backup, which has an id and a name, one of `nodes`: itself, or else the one of its name, or else one that
+/// has got the fewest.
+fn match_nodes(former: &[(WorkId, &str)], nodes: &[&WorkNode]) -> BTreeMap<WorkId, WorkId> {
     let mut matched = BTreeMap::new();
-    for record in records {
-        let same = nodes.iter().find(|node| node.id == record.key.node);
-        let same = same.or_else(|| nodes.iter().find(|node| node.name == record.node_name));
-        matched.extend(same.map(|node| (record.key.node, node.id)));
+    for &(id, name) in former {
+        let same = nodes.iter().find(|node| node.id == id);
+        let same = same.or_else(|| nodes.iter().find(|node| node.name == name));
+        matched.extend(same.map(|node| (id, node.id)));
     }
-    for record in records {
+    for &(id, _) in former {
         let load = |node: &&&WorkNode| {
             (
                 node.witness,
@@ -98,17 +102,19 @@ fn match_nodes(records: &[&VolumeRecord], nodes: &[&WorkNode]) -> BTreeMap<WorkI
             )
         };
         if let Some(node) = nodes.iter().min_by_key(load) {
-            matched.entry(record.key.node).or_insert(node.id);
+            matched.entry(id).or_insert(node.id);
         }
     }
     matched
 }
 
-/// The restore of the volumes of a backup.
+/// The restore of the volumes and host paths of a backup.
 #[derive(Default)]
 struct VolumePlan<'a> {
     /// Each with its key in the backup's snapshot.
     volumes: Vec<(VolumeKey, PlannedVolume<'a>)>,
+    /// The host paths, which go to the same nodes as the volumes beside them.
+    paths: HostPathPlan<'a>,
     warnings: Vec<String>,
 }
 
@@ -164,14 +170,32 @@ fn find_sources<'a, 'b>(
 fn plan_volumes<'a>(
     state: &WorkState,
     records: &[VolumeRecord],
+    paths: &'a [WrittenHostPath],
     backups: &[&'a StoredBackup],
 ) -> Result<VolumePlan<'a>, BackupFailure> {
     let (mut plan, mut taken) = (VolumePlan::default(), BTreeSet::new());
     let mut sources = find_sources(records, backups, &mut plan.warnings);
-    let matched = match_nodes(
-        &Vec::from_iter(sources.iter().map(|one| one.record)),
-        &possible_nodes(state),
+    let mut former = Vec::from_iter(
+        sources
+            .iter()
+            .map(|one| (one.record.key.node, one.record.node_name.as_str())),
     );
+    former.extend(paths.iter().map(|one| (one.origin.node, one.origin.node_name.as_str())));
+    let matched = match_nodes(&former, &possible_nodes(state));
+    let mut nodes: BTreeMap<WorkId, &WorkNode> = BTreeMap::new();
+    for &(id, name) in &former {
+        // A host path needs no container engine.
+        let is_namesake = |node: &&Arc<WorkNode>| {
+            node.name == name && node.trusted && !node.purged && node.status == WorkNodeStatus::Ready
+        };
+        let to = matched.get(&id).and_then(|to| state.get::<WorkNode>(to));
+        nodes.extend(
+            to.or_else(|| state.all::<WorkNode>().find(is_namesake))
+                .map(|node| (id, &**node)),
+        );
+    }
+    plan.paths = HostPathPlan::new(paths, backups, &nodes);
+    plan.warnings.append(&mut plan.paths.warnings);
     // Of two copies that meet on one node, the one that has stayed there or is in use wins.
     sources.sort_by_key(|RecordSource { record, .. }| {
         (
@@ -224,7 +248,7 @@ impl BackupNode {
         term: &LeaderTerm,
         request: ClusterRestoreRequest,
         progress: &ProgressReporter,
-    ) -> Result<RestoreOutcome, BackupFailure> {
+    ) -> Result<ClusterRestoreOutcome, BackupFailure> {
         let records = BackupRecords::read(&*self.keyspace).await?;
         let restic = self.restic_for(request.backup.repository, &records)?;
         let catalog = BackupCatalog::read(&restic, &self.cluster).await?;
@@ -240,8 +264,8 @@ impl BackupNode {
             .rev()
             .skip_while(|other| other.snapshot != backup.snapshot);
         let earlier: Vec<&StoredBackup> = earlier.filter(|other| other.cluster == backup.cluster).collect();
-        let plan = match &state {
-            Some(state) => plan_volumes(state, &manifest.records, &earlier)?,
+        let mut plan = match &state {
+            Some(state) => plan_volumes(state, &manifest.records, &manifest.host_paths, &earlier)?,
             None => VolumePlan::default(),
         };
         let present = self.present_data(state.as_deref()).await?;
@@ -266,13 +290,21 @@ impl BackupNode {
                 counted(plan.volumes.iter().filter(exists).count() as u64, "volume", "volumes")
             );
             let backup = backup.head.id.clone();
-            return Ok(RestoreOutcome::Unconfirmed { backup, question });
+            return Ok(ClusterRestoreOutcome::Other(RestoreOutcome::Unconfirmed {
+                backup,
+                question,
+            }));
+        }
+        plan.paths.examine(self, &restic).await?;
+        if let (Some(situation), None) = (plan.paths.in_use(), request.host_paths) {
+            let backup = backup.head.id.clone();
+            return Ok(ClusterRestoreOutcome::HostPathsInUse { backup, situation });
         }
 
         let mut report = RestoreReport {
             backup: backup.head.id.clone(),
             time: backup.time(),
-            warnings: plan.warnings,
+            warnings: std::mem::take(&mut plan.warnings),
             ..RestoreReport::default()
         };
         let lacks = manifest.report.lacks.iter().chain(&manifest.report.failures);
@@ -290,6 +322,7 @@ impl BackupNode {
         }
         let mut users = BTreeSet::new();
         if let Some((_, state)) = self.jobs().await? {
+            users = plan.paths.jobs(&state, request.host_paths);
             for (_, planned) in &plan.volumes {
                 users.extend(jobs_using(&state, &planned.volume));
             }
@@ -310,6 +343,11 @@ impl BackupNode {
                     copy: transfer.target.clone(),
                 });
             }
+            // A path may have got files before its writers stopped.
+            plan.paths.examine(self, &restic).await?;
+            plan.paths
+                .restore(self, &restic, request.host_paths, &mut report, progress)
+                .await?;
             // Before the snapshot enables the ingress, which would make a CA and place orders.
             if manifest.has_certificates {
                 self.restore_certificates(term, &restic, backup).await?;
@@ -319,13 +357,17 @@ impl BackupNode {
                 writer.commit(vec![BackupAbsence::Restored.record()]).await?;
             }
             progress.step("restoring the cluster's snapshot");
-            self.restore_snapshot(term, file, &places, request.with_users || !present.has_users)
+            let announcement = restored_places_announcement(&places, &plan.paths.claims());
+            self.restore_snapshot(term, file, announcement, request.with_users || !present.has_users)
                 .await
         };
         let replaced: Result<Option<u64>, BackupFailure> = Box::pin(replaced).await;
         report.users = match replaced {
             Ok(users) => users,
-            Err(failure) => return Err(stopped.after_failure(self, failure, !report.volumes.is_empty()).await),
+            Err(failure) => {
+                let has_replaced = !report.volumes.is_empty() || !report.host_paths.is_empty();
+                return Err(stopped.after_failure(self, failure, has_replaced).await);
+            }
         };
         let kept =
             "the cluster's own users, roles and tokens are kept; --with-users replaces them by those of the backup";
@@ -337,7 +379,7 @@ impl BackupNode {
         report
             .warnings
             .extend(records.repository.is_none().then(|| unprotected.to_owned()));
-        Ok(RestoreOutcome::Restored(report))
+        Ok(ClusterRestoreOutcome::Other(RestoreOutcome::Restored(report)))
     }
 
     async fn present_data(&self, jobs: Option<&WorkState>) -> Result<PresentData, BackupFailure> {
@@ -360,12 +402,12 @@ impl BackupNode {
         })
     }
 
-    /// Restores the snapshot, whose volumes are in these places. Returns the number of restored users.
+    /// Restores the snapshot, after the announcement of the places of its data. Returns the number of restored users.
     async fn restore_snapshot(
         &self,
         term: &LeaderTerm,
         file: PathBuf,
-        places: &[RestoredVolume],
+        announcement: Vec<TxnOp>,
         with_users: bool,
     ) -> Result<Option<u64>, BackupFailure> {
         if let Some((leader, _)) = self.jobs().await? {
@@ -374,7 +416,7 @@ impl BackupNode {
             drop(tokio::time::timeout(DELETION_WAIT_MAX, async { drop(states.wait_for(is_tidy).await) }).await);
         }
         let writer = BackupRecords::writer(term).await?;
-        writer.commit(vec![restored_volumes_announcement(places)]).await?;
+        writer.commit(announcement).await?;
         let (backend, access, runtime) = (self.parts.resources.clone(), self.access.clone(), Handle::current());
         let users = task::blocking(move || {
             let mut source = BufReader::new(File::open(file)?);
@@ -447,12 +489,8 @@ mod tests {
             name: name.to_owned(),
             ..WorkNode::default()
         });
-        let records = [(3, "c"), (1, "a"), (2, "b"), (4, "d"), (3, "c")].map(|(id, name)| {
-            let mut record = VolumeRecord::default();
-            (record.key.node, record.node_name) = (WorkId(id), name.to_owned());
-            record
-        });
-        let matched = match_nodes(&Vec::from_iter(&records), &Vec::from_iter(&nodes));
+        let former = [(3, "c"), (1, "a"), (2, "b"), (4, "d"), (3, "c")].map(|(id, name)| (WorkId(id), name));
+        let matched = match_nodes(&former, &Vec::from_iter(&nodes));
         assert_eq!(Vec::from_iter(matched.values().map(|node| node.0)), [1, 12, 13, 1]);
     }
 }

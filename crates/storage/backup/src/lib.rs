@@ -1,4 +1,4 @@
-//! Backups of a whole cluster in a restic repository: its snapshot, its volumes, its pushed images and its pinned files.
+//! Backups of a whole cluster in a restic repository: its snapshot, its volumes, its host paths, its pushed images and its pinned files.
 //!
 //! The leader makes each backup. It has every trusted node store its own volumes, so their data never passes through the cluster.
 //! It then stores the images and files, and last the cluster's snapshot, whose tags name all other parts. So a backup exists
@@ -16,6 +16,8 @@ mod cluster_restore;
 mod content;
 mod error;
 mod health;
+mod host_path_restore;
+mod host_paths;
 mod job_backup;
 mod job_restore;
 mod job_restore_plan;

@@ -71,6 +71,9 @@ impl BackupNode {
         report
             .volumes
             .retain(|volume| backup.parts().any(|part| part == volume.snapshot));
+        report
+            .host_paths
+            .retain(|path| backup.parts().any(|part| part == path.snapshot));
         let expired = "it has expired, and stays only for these volumes";
         report.warnings.extend(backup.is_expired.then(|| expired.to_owned()));
         Ok(report)

@@ -11,9 +11,13 @@
 //! | `check` | none | [`RepositoryCheck`] |
 //! | `list` | [`BackupSelection`] | [`BackupList`] |
 //! | `inspect` | [`BackupSelection`] | [`BackupReport`] |
-//! | `restore` | [`ClusterRestoreRequest`] | [`RestoreOutcome`] |
+//! | `host-paths` | none | a list of [`HostPathSize`]: those that backups hold |
+//! | `new-host-paths` | [`NewHostPaths`] | a list of [`HostPathSize`]: those that they would gain |
+//! | `restore` | [`ClusterRestoreRequest`] | [`ClusterRestoreOutcome`] |
 //! | `restore-volume` | [`VolumeRestoreRequest`] | [`RestoreOutcome`] |
 //! | `restore-job` | [`JobRestoreRequest`] | [`RestoreOutcome`] |
+
+use std::collections::BTreeSet;
 
 use revoada_jobs::CopyMethod;
 use revoada_restic::ResticRepository;
@@ -180,6 +184,58 @@ pub struct BackedUpVolume {
     pub paused_ms: u64,
 }
 
+/// A host path in a backup.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BackedUpHostPath {
+    /// The path.
+    pub path: String,
+    /// The name of its node.
+    pub node: String,
+    /// restic's id of its snapshot, in which it is `/data`.
+    pub snapshot: String,
+    /// The way in which it was copied.
+    pub method: CopyMethod,
+    /// The size of its files.
+    pub bytes: u64,
+    /// The time for which its writers were paused.
+    pub paused_ms: u64,
+}
+
+/// The host paths of a job that is about to be submitted.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NewHostPaths {
+    /// The job.
+    pub job: NamespacedName,
+    /// The paths and the names of the host volumes to which it writes, unless they opt out.
+    pub places: BTreeSet<String>,
+}
+
+/// The size of a host path.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct HostPathSize {
+    /// The path.
+    pub path: String,
+    /// The name of its node.
+    pub node: String,
+    /// The size of its files; none if the node has not answered.
+    pub bytes: Option<u64>,
+    /// It has more files than could be counted in time.
+    pub partial: bool,
+}
+
+impl HostPathSize {
+    /// The size above which a user is asked before backups gain a path.
+    pub const LARGE_BYTES: u64 = 10 << 30;
+
+    /// Returns true if it is above [`Self::LARGE_BYTES`], or may be.
+    pub fn is_large(&self) -> bool {
+        self.partial || self.bytes.is_some_and(|bytes| bytes > Self::LARGE_BYTES)
+    }
+}
+
 /// The contents of one backup.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -195,6 +251,9 @@ pub struct BackupReport {
     pub job: Option<NamespacedName>,
     /// Its volumes.
     pub volumes: Vec<BackedUpVolume>,
+    /// Its host paths and host volumes.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub host_paths: Vec<BackedUpHostPath>,
     /// Number of its tags of images.
     pub images: u64,
     /// Number of its pinned files.
@@ -306,6 +365,35 @@ pub struct ClusterRestoreRequest {
     pub with_users: bool,
     /// Existing data may be replaced.
     pub may_replace: bool,
+    /// The treatment of host paths that are not empty; none to be asked.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub host_paths: Option<HostPathChoice>,
+}
+
+/// The treatment of host paths that have files at the time of a restore.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum HostPathChoice {
+    /// They get the files of the backup, and lose all others.
+    Replace,
+    /// They stay as they are.
+    Keep,
+}
+
+/// The end of a cluster's restore.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ClusterRestoreOutcome {
+    /// Nothing was changed, because host paths are not empty and the request has no [`HostPathChoice`].
+    HostPathsInUse {
+        /// The id of the backup.
+        backup: String,
+        /// The paths, as a sentence.
+        situation: String,
+    },
+    /// As for any other restore.
+    #[serde(untagged)]
+    Other(RestoreOutcome),
 }
 
 /// The restore of one volume.
@@ -367,6 +455,9 @@ pub struct RestoreReport {
     pub time: String,
     /// The volumes.
     pub volumes: Vec<RestoredFiles>,
+    /// The host paths. Each has its path as its name, and no namespace.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub host_paths: Vec<RestoredFiles>,
     /// Number of tags of images.
     pub images: u64,
     /// Number of pinned files.
@@ -377,7 +468,7 @@ pub struct RestoreReport {
     pub warnings: Vec<String>,
 }
 
-/// A restored volume.
+/// A restored volume or host path.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RestoredFiles {

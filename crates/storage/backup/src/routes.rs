@@ -1,23 +1,25 @@
 //! The way of an operation: from the native API of any node to the leader, and back as lines of JSON.
 //!
-//! The native API lets only administrators reach these routes. An operation goes on if its client leaves.
+//! The native API lets only administrators reach these routes, except `new-host-paths`, which needs host access. An operation goes on if its client leaves.
 
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Router;
 use axum::body::Body;
 use axum::extract::{Path, Request, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
+use axum::{Extension, Router};
 use bytes::Bytes;
 use futures::stream;
+use revoada_core::access::{AccessRequest, AccessVerb, GROUP, HOST_ACCESS};
 use revoada_core::error::{ErrorChain, ErrorKind};
 use revoada_net::http_body::read_within;
 use revoada_node::leadership::LeaderTerm;
 use revoada_rpc::RpcLane;
+use revoada_store::access::AuthenticatedCaller;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
@@ -26,7 +28,7 @@ use tokio::time::{Instant, timeout};
 use crate::error::to_json;
 use crate::node::{BackupNode, LEADER_POLL_INTERVAL, LEADER_WAIT_MAX, ProgressReporter};
 use crate::records::BackupRecords;
-use crate::{BackupEvent, BackupFailure};
+use crate::{BackupEvent, BackupFailure, NewHostPaths};
 
 /// The prefix of all calls between nodes.
 const PREFIX: &str = "/backup/";
@@ -44,6 +46,8 @@ const OPERATIONS: &[&str] = &[
     "check",
     "list",
     "inspect",
+    "host-paths",
+    "new-host-paths",
     "restore",
     "restore-volume",
     "restore-job",
@@ -97,6 +101,7 @@ fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, BackupFailure> {
 async fn forward(
     State(node): State<Arc<BackupNode>>,
     Path(operation): Path<String>,
+    Extension(caller): Extension<AuthenticatedCaller>,
     body: Body,
 ) -> Result<Response, BackupFailure> {
     if !OPERATIONS.contains(&operation.as_str()) {
@@ -106,6 +111,17 @@ async fn forward(
         ));
     }
     let (body, deadline) = (read_body(body).await?, Instant::now() + LEADER_WAIT_MAX);
+    if operation == "new-host-paths" {
+        let NewHostPaths { job, .. } = parse(&body)?;
+        let needed = AccessRequest {
+            verb: AccessVerb::Create,
+            group: GROUP,
+            resource: HOST_ACCESS,
+            namespace: &job.namespace,
+            name: "",
+        };
+        caller.require(&needed).await?;
+    }
     while Instant::now() < deadline {
         if let Some(leader) = node.parts.roster.leader() {
             let request = request_to(&format!("{OPERATION}{operation}"), body.clone())?;
@@ -191,7 +207,7 @@ async fn run(
     progress: &ProgressReporter,
 ) -> Result<Value, BackupFailure> {
     let _turn = match operation {
-        "password" | "passwords" | "list" | "inspect" => None,
+        "password" | "passwords" | "list" | "inspect" | "host-paths" | "new-host-paths" => None,
         _ => Some(node.take_turn(progress).await),
     };
     progress.step("opening the repository");
@@ -205,6 +221,8 @@ async fn run(
         "check" => json!(Box::pin(node.check(term, progress)).await?),
         "list" => json!(Box::pin(node.list(parse(body)?)).await?),
         "inspect" => json!(Box::pin(node.inspect(parse(body)?)).await?),
+        "host-paths" => json!(Box::pin(node.host_path_sizes(None, progress)).await?),
+        "new-host-paths" => json!(Box::pin(node.host_path_sizes(Some(parse(body)?), progress)).await?),
         "restore" => json!(Box::pin(node.restore_cluster(term, parse(body)?, progress)).await?),
         "restore-volume" => json!(Box::pin(node.restore_volume(parse(body)?, progress)).await?),
         "restore-job" => json!(Box::pin(node.restore_job(parse(body)?, progress)).await?),

@@ -21,6 +21,7 @@ use crate::catalog::{
 };
 use crate::error::to_json;
 use crate::health::NOT_DELETED;
+use crate::host_paths::{describe_path, needed_paths, newest_snapshots};
 use crate::job_backup::holds_volume;
 use crate::locks::RENEWAL_MS_MAX;
 use crate::node::{BackupNode, ProgressReporter};
@@ -157,7 +158,7 @@ impl BackupAttempt<'_> {
         };
         (manifest.report.id, manifest.report.cluster) = (id.clone(), node.cluster_name.clone());
         manifest.report.job = self.job.cloned();
-        let jobs = node.jobs().await?;
+        let (jobs, mut unread) = (node.jobs().await?, Vec::new());
         if let Some((leader, state)) = &jobs {
             let volumes = VolumeBackup {
                 leader,
@@ -171,7 +172,7 @@ impl BackupAttempt<'_> {
             };
             let stored = volumes.run(&mut manifest.report).await;
             self.catalog.own_snapshots.extend(stored.all);
-            backup.volumes = stored.valid;
+            (backup.volumes, backup.paths, unread) = (stored.valid, stored.paths, stored.unread);
         }
         match self.store_content(&mut manifest).await {
             Ok(content) => backup.content = content,
@@ -195,6 +196,16 @@ impl BackupAttempt<'_> {
                     note_lacking(&mut manifest.report, &state, record, "it came there during the backup");
                 }
                 manifest.records.push(VolumeRecord::clone(record));
+            }
+            let asked_for = needed_paths(&before, self.job);
+            for path in needed_paths(&state, self.job) {
+                if !asked_for.iter().any(|one| one.origin.is_same_place(&path.origin)) {
+                    let failure = format!("{}: it came there during the backup", describe_path(&path.origin));
+                    manifest.report.failures.push(failure);
+                }
+                if !unread.contains(&path.origin) {
+                    manifest.host_paths.push(path);
+                }
             }
             manifest.has_jobs = !manifest.records.is_empty() || state.all::<JobRecord>().len() > 0;
         }
@@ -309,7 +320,8 @@ impl BackupAttempt<'_> {
             volumes.extend(state.all::<VolumeRecord>().map(|record| record.key.clone()));
         }
         let backups: Vec<&StoredBackup> = self.catalog.own_with_job_backups().collect();
-        let kept = retention::kept_snapshots(&backups, self.schedule.policy.keep, &volumes);
+        let mut kept = retention::kept_snapshots(&backups, self.schedule.policy.keep, &volumes);
+        kept.extend(newest_snapshots(self.catalog.own()));
         let all = self.catalog.own_snapshots.iter().map(String::as_str);
         let deleted: Vec<&str> = all.filter(|id| !kept.contains(id)).collect();
         match self.restic.forget(&deleted).await {

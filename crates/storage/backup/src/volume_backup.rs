@@ -1,4 +1,4 @@
-//! The leader's orders to the nodes that have volumes.
+//! The leader's orders to the nodes that have volumes and host paths.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -6,25 +6,27 @@ use std::sync::Arc;
 
 use futures::{StreamExt as _, stream};
 use revoada_core::error::ErrorChain;
-use revoada_jobs::{JobsLeader, NodeBackupEvent, NodeBackupOrder, OrderedVolume, SavedVolume};
+use revoada_jobs::{JobsLeader, NodeBackupEvent, NodeBackupOrder, OrderedHostPath, OrderedVolume, SavedVolume};
 use revoada_restic::Restic;
 use revoada_scheduler::{
-    HostData, NamespacedName, VolumeRecord, VolumeStatus, WorkId, WorkNode, WorkNodeStatus, WorkState,
+    HostData, HostPathOrigin, NamespacedName, VolumeRecord, VolumeStatus, WorkId, WorkNode, WorkNodeStatus, WorkState,
+    WrittenHostPath,
 };
 
-use crate::catalog::{BackupCatalog, ClusterTags, VolumeOrigin, VolumeSnapshot, volume_label};
+use crate::catalog::{BackupCatalog, ClusterTags, PathSnapshot, VolumeOrigin, VolumeSnapshot, volume_label};
 use crate::error::to_json;
+use crate::host_paths::{describe_path, needed_paths};
 use crate::job_backup::{holds_host_data, holds_volume};
 use crate::node::ProgressReporter;
 use crate::routes::{MESSAGE_BYTES_MAX, request_to};
-use crate::{BackedUpVolume, BackupReport};
+use crate::{BackedUpHostPath, BackedUpVolume, BackupReport};
 
 /// The most nodes that back up their volumes at a time.
 const NODES_AT_ONCE: usize = 8;
 /// The reason why a backup lacks data that nodes of 0.8.0 cannot store.
 pub(crate) const AWAITS_UPGRADE: &str = "it is backed up once the upgrade is finished: run `revoada upgrade finish`";
 
-/// The backup of all volumes of a cluster.
+/// The backup of all volumes and host paths of a cluster.
 pub(crate) struct VolumeBackup<'a> {
     pub leader: &'a JobsLeader,
     pub state: &'a WorkState,
@@ -41,14 +43,38 @@ pub(crate) struct VolumeBackup<'a> {
 #[derive(Default)]
 pub(crate) struct StoredVolumes {
     pub valid: Vec<VolumeSnapshot>,
+    pub paths: Vec<PathSnapshot>,
+    /// The host paths that their nodes never read.
+    pub unread: Vec<HostPathOrigin>,
     /// The ids of all, also of first passes.
     pub all: Vec<String>,
 }
 
+/// The data of one snapshot.
+enum BackupSubject {
+    Volume(Arc<VolumeRecord>),
+    HostPath(WrittenHostPath),
+}
+
+impl BackupSubject {
+    fn describe(&self) -> String {
+        match self {
+            Self::Volume(record) => describe(record),
+            Self::HostPath(path) => describe_path(&path.origin),
+        }
+    }
+}
+
+/// The result for a subject, with its snapshot or the reason why it has none.
+enum SubjectOutcome {
+    Saved(SavedVolume),
+    LeftOut(String),
+    Failed(String),
+}
+
 /// The answer of one node.
 struct NodeOutcome {
-    /// Its volumes, each with its backup or the reason why it has none.
-    volumes: Vec<(Arc<VolumeRecord>, Result<SavedVolume, String>)>,
+    subjects: Vec<(BackupSubject, SubjectOutcome)>,
     snapshots: Vec<String>,
 }
 
@@ -67,6 +93,18 @@ fn obstacle(state: &WorkState, record: &VolumeRecord) -> Option<&'static str> {
             "its node's engine does not have it; restore it with `revoada volume restore`, or see `revoada job status`",
         ),
         _ => None,
+    }
+}
+
+/// Returns the reason why no backup can hold a host path.
+fn path_obstacle(state: &WorkState, path: &WrittenHostPath) -> Option<&'static str> {
+    match state.get::<WorkNode>(&path.origin.node).filter(|node| !node.purged) {
+        _ if state.is_upgrading() => Some(AWAITS_UPGRADE),
+        None => Some("its node was removed; `revoada job status` shows the remedies"),
+        Some(node) if !node.trusted => Some("its node is untrusted, and never gets the repository's credentials"),
+        _ if path.is_known => None,
+        _ if path.origin.volume.is_some() => Some("its node no longer declares it"),
+        _ => Some("its path has a variable that only the task knows; write the path itself, or let the mount opt out"),
     }
 }
 
@@ -106,104 +144,184 @@ fn describe_host_data(data: &HostData) -> String {
 }
 
 impl VolumeBackup<'_> {
-    /// Backs up the volumes, and adds each to the report.
-    pub async fn run(&self, report: &mut BackupReport) -> StoredVolumes {
-        let mut by_node: BTreeMap<WorkId, Vec<Arc<VolumeRecord>>> = BTreeMap::new();
+    /// Returns the subjects of each node. Adds the data that no node is asked for to the report.
+    fn subjects(&self, report: &mut BackupReport) -> BTreeMap<WorkId, Vec<BackupSubject>> {
+        let mut by_node: BTreeMap<WorkId, Vec<BackupSubject>> = BTreeMap::new();
         for record in self.state.all::<VolumeRecord>() {
             match obstacle(self.state, record) {
                 _ if record.status == VolumeStatus::Deleting
                     || record.is_replaced()
                     || !holds_volume(self.job, self.state, record) => {}
                 Some(reason) => note_lacking(report, self.state, record, reason),
-                None => by_node.entry(record.key.node).or_default().push(Arc::clone(record)),
+                None => by_node
+                    .entry(record.key.node)
+                    .or_default()
+                    .push(BackupSubject::Volume(Arc::clone(record))),
             }
         }
-        let mut host_data = self.state.host_data();
-        host_data.retain(|data| holds_host_data(self.job, data));
-        for data in &host_data {
-            let (lines, reason) = match (data.is_left_out, self.state.is_upgrading()) {
-                (true, _) => (&mut report.lacks, "it counts as opted out"),
-                (false, true) => (&mut report.failures, AWAITS_UPGRADE),
-                (false, false) => (&mut report.failures, "only volumes are backed up"),
-            };
-            lines.push(format!("{}: {reason}", describe_host_data(data)));
+        for path in needed_paths(self.state, self.job) {
+            match path_obstacle(self.state, &path) {
+                Some(reason) => report
+                    .failures
+                    .push(format!("{}: {reason}", describe_path(&path.origin))),
+                None => by_node
+                    .entry(path.origin.node)
+                    .or_default()
+                    .push(BackupSubject::HostPath(path)),
+            }
         }
-        let id = report.id.clone();
+        for data in self.state.host_data() {
+            if data.is_left_out && holds_host_data(self.job, &data) {
+                report
+                    .lacks
+                    .push(format!("{}: it counts as opted out", describe_host_data(&data)));
+            }
+        }
+        by_node
+    }
+
+    /// Backs up the volumes and host paths, and adds each to the report.
+    pub async fn run(&self, report: &mut BackupReport) -> StoredVolumes {
+        let (by_node, id) = (self.subjects(report), report.id.clone());
         let orders: Vec<_> = by_node
             .into_iter()
-            .map(|(node, records)| self.on_node(&id, node, records))
+            .map(|(node, subjects)| self.on_node(&id, node, subjects))
             .collect();
         let outcomes: Vec<NodeOutcome> = stream::iter(orders).buffered(NODES_AT_ONCE).collect().await;
         let mut stored = StoredVolumes::default();
         for outcome in outcomes {
             stored.all.extend(outcome.snapshots);
-            for (record, result) in outcome.volumes {
-                let saved = match result {
-                    Ok(saved) => saved,
+            for (subject, result) in outcome.subjects {
+                let described = subject.describe();
+                match (subject, result) {
+                    (subject, SubjectOutcome::Saved(saved)) => {
+                        report
+                            .warnings
+                            .extend(long_pause(&described, saved.paused_ms, self.pause_max_ms));
+                        self.add_saved(subject, saved, &mut stored, report);
+                    }
+                    (BackupSubject::HostPath(path), SubjectOutcome::LeftOut(reason)) => {
+                        report.lacks.push(format!("{described}: {reason}"));
+                        stored.unread.push(path.origin);
+                    }
                     // A user has given it up, and its node may be gone for good.
-                    Err(reason) if record.status == VolumeStatus::Released => {
+                    (BackupSubject::Volume(record), SubjectOutcome::Failed(reason))
+                        if record.status == VolumeStatus::Released =>
+                    {
                         note_lacking(report, self.state, &record, &reason);
-                        continue;
                     }
-                    Err(reason) => {
-                        report.failures.push(format!("{}: {reason}", describe(&record)));
-                        continue;
+                    (_, SubjectOutcome::LeftOut(reason) | SubjectOutcome::Failed(reason)) => {
+                        report.failures.push(format!("{described}: {reason}"));
                     }
-                };
-                stored.valid.push(VolumeSnapshot {
-                    id: saved.snapshot.clone(),
-                    origin: VolumeOrigin::of(&record),
-                    method: saved.method,
-                });
-                report.bytes += saved.bytes;
-                report
-                    .warnings
-                    .extend(long_pause(&describe(&record), saved.paused_ms, self.pause_max_ms));
-                report.volumes.push(BackedUpVolume {
-                    namespace: record.key.namespace.clone(),
-                    name: record.key.name.clone(),
-                    node: record.node_name.clone(),
-                    snapshot: saved.snapshot,
-                    method: saved.method,
-                    bytes: saved.bytes,
-                    paused_ms: saved.paused_ms,
-                });
+                }
             }
         }
         stored
     }
 
-    fn ordered(&self, backup: &str, record: &VolumeRecord) -> OrderedVolume {
-        let mut earlier = self.catalog.own_with_job_backups().flat_map(|backup| &backup.volumes);
-        OrderedVolume {
-            namespace: record.key.namespace.clone(),
-            name: record.key.name.clone(),
-            engine_name: record.engine_name.clone(),
-            allocations: self.state.allocations_using(record).iter().map(|one| one.id).collect(),
-            tags: self.tags.of_volume(backup, &VolumeOrigin::of(record)),
-            parent: earlier
-                .find(|one| one.origin.key == record.key)
-                .map(|one| one.id.clone()),
+    fn add_saved(
+        &self,
+        subject: BackupSubject,
+        saved: SavedVolume,
+        stored: &mut StoredVolumes,
+        report: &mut BackupReport,
+    ) {
+        let SavedVolume {
+            snapshot,
+            method,
+            bytes,
+            paused_ms,
+        } = saved;
+        let id = snapshot.clone();
+        report.bytes = report.bytes.saturating_add(bytes);
+        match subject {
+            BackupSubject::Volume(record) => {
+                let origin = self.origin_of(&record);
+                stored.valid.push(VolumeSnapshot { id, origin, method });
+                report.volumes.push(BackedUpVolume {
+                    namespace: record.key.namespace.clone(),
+                    name: record.key.name.clone(),
+                    node: record.node_name.clone(),
+                    snapshot,
+                    method,
+                    bytes,
+                    paused_ms,
+                });
+            }
+            BackupSubject::HostPath(WrittenHostPath { origin, .. }) => {
+                report.host_paths.push(BackedUpHostPath {
+                    path: origin.path.clone(),
+                    node: origin.node_name.clone(),
+                    snapshot,
+                    method,
+                    bytes,
+                    paused_ms,
+                });
+                stored.paths.push(PathSnapshot {
+                    id,
+                    origin,
+                    method,
+                    is_file: false,
+                });
+            }
         }
     }
 
-    async fn on_node(&self, backup: &str, node: WorkId, records: Vec<Arc<VolumeRecord>>) -> NodeOutcome {
+    fn origin_of(&self, record: &VolumeRecord) -> VolumeOrigin {
+        VolumeOrigin::of(record)
+    }
+
+    fn ordered(&self, backup: &str, subject: &BackupSubject) -> OrderedVolume {
+        let earlier = self.catalog.own_with_job_backups();
+        match subject {
+            BackupSubject::Volume(record) => OrderedVolume {
+                namespace: record.key.namespace.clone(),
+                name: record.key.name.clone(),
+                engine_name: record.engine_name.clone(),
+                allocations: self.state.allocations_using(record).iter().map(|one| one.id).collect(),
+                tags: self.tags.of_volume(backup, &self.origin_of(record)),
+                parent: earlier
+                    .flat_map(|backup| &backup.volumes)
+                    .find(|one| one.origin.key == record.key)
+                    .map(|one| one.id.clone()),
+                host_path: None,
+            },
+            BackupSubject::HostPath(path) => OrderedVolume {
+                allocations: path.allocations.iter().copied().collect(),
+                tags: self.tags.of_path(backup, &path.origin),
+                parent: earlier
+                    .flat_map(|backup| &backup.paths)
+                    .find(|one| one.origin.is_same_place(&path.origin))
+                    .map(|one| one.id.clone()),
+                host_path: Some(OrderedHostPath {
+                    path: path.origin.path.clone(),
+                    has_remote_writers: path.has_remote_writers,
+                }),
+                ..OrderedVolume::default()
+            },
+        }
+    }
+
+    async fn on_node(&self, backup: &str, node: WorkId, subjects: Vec<BackupSubject>) -> NodeOutcome {
         let order = NodeBackupOrder {
             repository: self.restic.repository().clone(),
             lock_name: self.restic.lock_name().to_owned(),
             pause_max_ms: self.pause_max_ms,
-            volumes: records.iter().map(|record| self.ordered(backup, record)).collect(),
+            volumes: subjects.iter().map(|subject| self.ordered(backup, subject)).collect(),
         };
         let (mut results, mut snapshots) = (BTreeMap::new(), Vec::new());
         let mut take = |event: NodeBackupEvent| match event {
             NodeBackupEvent::Progress { volume, bytes } => {
-                if let Some(record) = records.get(volume) {
-                    self.progress.read(format!("backing up {}", describe(record)), bytes);
+                if let Some(subject) = subjects.get(volume) {
+                    self.progress.read(format!("backing up {}", subject.describe()), bytes);
                 }
             }
             NodeBackupEvent::Stored(snapshot) => snapshots.push(snapshot),
-            NodeBackupEvent::Saved { volume, saved } => drop(results.insert(volume, Ok(saved))),
-            NodeBackupEvent::Failed { volume, reason } => drop(results.insert(volume, Err(reason))),
+            NodeBackupEvent::Saved { volume, saved } => drop(results.insert(volume, SubjectOutcome::Saved(saved))),
+            NodeBackupEvent::LeftOut { volume, reason } => {
+                drop(results.insert(volume, SubjectOutcome::LeftOut(reason)))
+            }
+            NodeBackupEvent::Failed { volume, reason } => drop(results.insert(volume, SubjectOutcome::Failed(reason))),
         };
         let is_down = self
             .state
@@ -216,14 +334,15 @@ impl VolumeBackup<'_> {
                 Err(error) => format!("its node does not answer: {}", ErrorChain(&error)),
             },
         };
-        let with_result = |(position, record)| {
+        let with_result = |(position, subject)| {
+            let result = results.remove(&position);
             (
-                record,
-                results.remove(&position).unwrap_or_else(|| Err(unanswered.clone())),
+                subject,
+                result.unwrap_or_else(|| SubjectOutcome::Failed(unanswered.clone())),
             )
         };
         NodeOutcome {
-            volumes: records.into_iter().enumerate().map(with_result).collect(),
+            subjects: subjects.into_iter().enumerate().map(with_result).collect(),
             snapshots,
         }
     }

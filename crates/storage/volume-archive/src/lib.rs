@@ -28,5 +28,5 @@ pub use error::{ArchiveError, ArchiveFailure};
 pub use footprint::{FilesFootprint, measure};
 pub use frames::FrameReader;
 pub use pack::FileChanges;
-pub use survey::{count_changed, finish_restore, mark_changed};
+pub use survey::{FileTree, count_changed, finish_restore, mark_changed, measure};
 pub use transfer::{import, receive, send};

@@ -1,5 +1,7 @@
 //! The orders of the leader for backups and restores, and the answers of a node. Only trusted nodes get orders.
 
+use std::path::PathBuf;
+
 use revoada_restic::ResticRepository;
 use revoada_scheduler::WorkId;
 use serde::{Deserialize, Serialize};
@@ -18,8 +20,8 @@ pub struct NodeBackupOrder {
     pub volumes: Vec<OrderedVolume>,
 }
 
-/// A volume of a [`NodeBackupOrder`].
-#[derive(Debug, Clone, Serialize, Deserialize)]
+/// A volume or a host path of a [`NodeBackupOrder`].
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct OrderedVolume {
     /// Its namespace.
     pub namespace: String,
@@ -33,6 +35,23 @@ pub struct OrderedVolume {
     pub tags: Vec<String>,
     /// Its last snapshot.
     pub parent: Option<String>,
+    /// The host path that stands in the place of a volume. The names are then empty.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host_path: Option<OrderedHostPath>,
+}
+
+/// A folder or a file of the node.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct OrderedHostPath {
+    /// Its absolute path.
+    pub path: String,
+    /// Other nodes write to it, so no pause would help.
+    pub has_remote_writers: bool,
+}
+
+impl OrderedHostPath {
+    /// The tag of a snapshot whose `/data` is a file.
+    pub const FILE_TAG: &'static str = "single-file";
 }
 
 /// The way in which a volume was copied.
@@ -96,6 +115,13 @@ pub enum NodeBackupEvent {
         /// Its backup.
         saved: SavedVolume,
     },
+    /// A host path is one that no backup reads.
+    LeftOut {
+        /// The host path.
+        volume: usize,
+        /// The reason.
+        reason: String,
+    },
     /// A volume is not backed up.
     Failed {
         /// The volume.
@@ -112,4 +138,44 @@ pub struct VolumeRestoreOrder {
     pub repository: ResticRepository,
     /// restic's id of the snapshot.
     pub snapshot: String,
+}
+
+/// A question about host paths. The answer is a list of [`HostPathFacts`] in the same order.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct HostPathQuestion {
+    /// The absolute paths.
+    pub paths: Vec<String>,
+    /// The folder of the repository, if it is one.
+    pub repository: Option<PathBuf>,
+    /// The longest time for measuring them.
+    pub limit_ms: u64,
+}
+
+/// The state of a host path.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct HostPathFacts {
+    /// It is a single file.
+    pub is_file: bool,
+    /// Number of its files and links that a backup would hold.
+    pub files: u64,
+    /// Their size.
+    pub bytes: u64,
+    /// It has more than could be counted in time.
+    pub is_partial: bool,
+    /// The reason why a restore cannot replace it.
+    pub obstacle: Option<String>,
+}
+
+/// The restore of a host path, which replaces all that is there.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct HostPathRestoreOrder {
+    /// The repository.
+    pub repository: ResticRepository,
+    /// restic's id of the snapshot.
+    pub snapshot: String,
+    /// The absolute path.
+    pub path: String,
+    /// The snapshot is that of a single file.
+    pub is_file: bool,
 }

@@ -9,7 +9,8 @@ use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::Command;
 
-use rustix::mount::{MountFlags, MountPropagationFlags, mount_bind, mount_change, mount_remount};
+use revoada_system::mount_table::MountTable;
+use rustix::mount::{MountFlags, MountPropagationFlags, mount_bind_recursive, mount_change, mount_remount};
 use rustix::thread::UnshareFlags;
 
 /// Access for a restore.
@@ -29,8 +30,15 @@ pub(crate) fn main(access: &OsString, volume: &Path, place: &Path, command: &[Os
     let mount = || {
         revoada_system::helper::unshare(UnshareFlags::NEWNS)?;
         mount_change("/", MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC)?;
-        mount_bind(volume, place)?;
-        io::Result::Ok(mount_remount(place, flags, "")?)
+        // A container also sees the disks that are mounted below a host path.
+        mount_bind_recursive(volume, place)?;
+        mount_remount(place, flags, "")?;
+        let table = MountTable::read()?;
+        for below in table.newest_first().filter(|point| point.starts_with(place)) {
+            // It fails for a mount that another one hides.
+            mount_remount(below, flags, "").ok();
+        }
+        io::Result::Ok(())
     };
     mount().map_err(|error| io::Error::other(format!("cannot mount the volume for restic: {error}")))?;
     if access == READ_LIVE && rustix::fs::statvfs(place)?.f_flag.bits() & ST_NOSYMFOLLOW == 0 {

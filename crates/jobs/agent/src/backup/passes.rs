@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use revoada_core::timestamp::milliseconds;
-use revoada_restic::{BackupRun, ResticFault, ResticProcess, SavedSnapshot};
+use revoada_restic::{BackupRun, Restic, ResticFault, ResticProcess, SavedSnapshot};
 use revoada_scheduler::{BackupMethod, WorkId};
 use rustix::fs::{CWD, Mode};
 use tokio::net::unix::pipe;
@@ -14,10 +14,10 @@ use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::Instant;
 
 use super::VolumeBackupError;
-use super::messages::{CopyMethod, NodeBackupEvent, NodeBackupOrder, SavedVolume};
+use super::messages::{CopyMethod, NodeBackupEvent, NodeBackupOrder, OrderedHostPath, SavedVolume};
 use super::pause::ContainerPause;
 use super::store::{ROOT, StoredVolume, VolumeAccess, VolumeStore};
-use super::writers::VolumeWriter;
+use super::writers::{VolumeWriter, can_pause};
 use crate::checks::run_script;
 use crate::clock::unix_time_ns;
 use crate::volume_program::{COUNT_CHANGED, MARK_CHANGED, SYNC};
@@ -44,6 +44,7 @@ struct OpenVolume {
 
 pub(super) struct NodeBackup<'a> {
     store: VolumeStore<'a>,
+    restic: Restic,
     order: &'a NodeBackupOrder,
     events: &'a UnboundedSender<NodeBackupEvent>,
     /// The dump commands that have succeeded. Each runs once in an allocation, however many volumes that has.
@@ -71,11 +72,13 @@ fn with_common_writers(containers: BTreeMap<usize, BTreeSet<String>>) -> Vec<Vec
 impl<'a> NodeBackup<'a> {
     pub fn new(
         store: VolumeStore<'a>,
+        restic: Restic,
         order: &'a NodeBackupOrder,
         events: &'a UnboundedSender<NodeBackupEvent>,
     ) -> Self {
         Self {
             store,
+            restic,
             order,
             events,
             dumps: BTreeSet::new(),
@@ -85,8 +88,15 @@ impl<'a> NodeBackup<'a> {
     pub async fn run(mut self) {
         let (mut pausable, mut idle) = (BTreeMap::new(), BTreeSet::new());
         for (position, volume) in self.order.volumes.iter().enumerate() {
+            // A host path that cannot be read must not fail the others in its pause.
+            if volume.host_path.is_some()
+                && let Err(error) = self.store.find(volume).await
+            {
+                self.report(&[position], Err(error));
+                continue;
+            }
             let writers = self.store.writers(volume).await;
-            if writers.iter().all(|writer| writer.method == BackupMethod::Pause) {
+            if can_pause(volume, &writers) {
                 idle.extend(writers.is_empty().then_some(position));
                 pausable.insert(position, writers.into_iter().map(|writer| writer.container).collect());
             } else {
@@ -96,7 +106,16 @@ impl<'a> NodeBackup<'a> {
         }
         for group in with_common_writers(pausable) {
             let result = self.copy_instant(&group, idle.contains(&group[0])).await;
-            self.report(&group, result);
+            let is_volume = |position: &usize| self.order.volumes[*position].host_path.is_none();
+            let (volumes, paths): (Vec<usize>, Vec<usize>) = group.iter().copied().partition(is_volume);
+            if result.is_ok() || volumes.is_empty() || paths.is_empty() {
+                self.report(&group, result);
+                continue;
+            }
+            // A large or busy host path must not cost the volumes their backup.
+            self.report(&paths, result);
+            let result = self.copy_instant(&volumes, false).await;
+            self.report(&volumes, result);
         }
     }
 
@@ -111,6 +130,10 @@ impl<'a> NodeBackup<'a> {
                     volume,
                     saved: all[index].clone(),
                 },
+                Err(VolumeBackupError::LeftOut(reason)) => NodeBackupEvent::LeftOut {
+                    volume,
+                    reason: (*reason).to_owned(),
+                },
                 Err(error) => NodeBackupEvent::Failed {
                     volume,
                     reason: error.with_advice(self.store.agent.settings.role),
@@ -121,10 +144,9 @@ impl<'a> NodeBackup<'a> {
 
     async fn open(&self, position: usize) -> Result<OpenVolume, VolumeBackupError> {
         let volume = &self.order.volumes[position];
-        let names = ["volumes", volume.namespace.as_str(), volume.name.as_str()];
         Ok(OpenVolume {
             position,
-            stored: self.store.volume(&volume.engine_name, names).await?,
+            stored: self.store.find(volume).await?,
             parent: volume.parent.clone(),
         })
     }
@@ -136,17 +158,17 @@ impl<'a> NodeBackup<'a> {
         tag: &str,
         options: &[&str],
     ) -> Result<ResticProcess, VolumeBackupError> {
-        let tags = [&self.order.volumes[volume.position].tags[..], &[tag.to_owned()]].concat();
+        let mut tags = [&self.order.volumes[volume.position].tags[..], &[tag.to_owned()]].concat();
+        tags.extend(volume.stored.is_file.then(|| OrderedHostPath::FILE_TAG.to_owned()));
+        let exclusions = volume.stored.exclusions();
+        let exclusions: Vec<&str> = exclusions.iter().map(String::as_str).collect();
         let run = BackupRun {
             host: &self.store.agent.settings.name,
             tags: &tags,
             parent: volume.parent.as_deref(),
-            rest: &[options, &[ROOT]].concat(),
+            rest: &[options, &exclusions[..], &[ROOT]].concat(),
         };
-        Ok(self
-            .store
-            .restic
-            .backup(&self.store.launcher(&volume.stored, access), &run)?)
+        Ok(self.restic.backup(&self.store.launcher(&volume.stored, access), &run)?)
     }
 
     async fn finish_pass(&self, volume: usize, pass: ResticProcess) -> Result<SavedSnapshot, VolumeBackupError> {
@@ -159,9 +181,11 @@ impl<'a> NodeBackup<'a> {
 
     /// Returns a time before the change time of every file that is written from now on. The sync makes that hold for mapped
     /// files too, whose next write then faults.
-    async fn begin_watching(&self, volume: &OpenVolume) -> Result<u64, VolumeBackupError> {
+    async fn begin_watching(&self, volumes: &[OpenVolume]) -> Result<u64, VolumeBackupError> {
         let since_ns = unix_time_ns().saturating_sub(FILE_CLOCK_LAG_NS);
-        self.store.survey(SYNC, &volume.stored, 0).await?;
+        for volume in volumes {
+            self.store.survey(SYNC, &volume.stored, 0).await?;
+        }
         Ok(since_ns)
     }
 
@@ -198,7 +222,7 @@ impl<'a> NodeBackup<'a> {
             return Err(VolumeBackupError::Dump { task, reason });
         }
         let volume = self.open(position).await?;
-        let since_ns = self.begin_watching(&volume).await?;
+        let since_ns = self.begin_watching(std::slice::from_ref(&volume)).await?;
         let pass = self.start_pass(&volume, VolumeAccess::ReadLive, method.tag(), &[])?;
         let saved = self.finish_pass(position, pass).await?;
         self.store.survey(MARK_CHANGED, &volume.stored, since_ns).await?;
@@ -221,7 +245,7 @@ impl<'a> NodeBackup<'a> {
                 CopyMethod::Instant.tag(),
                 unix_time_ns().saturating_sub(FILE_CLOCK_LAG_NS),
             ),
-            false => (FIRST_PASS_TAG, self.begin_watching(&volumes[0]).await?),
+            false => (FIRST_PASS_TAG, self.begin_watching(&volumes).await?),
         };
         for volume in &mut volumes {
             let pass = self.start_pass(volume, VolumeAccess::Read, tag, &[])?;

@@ -11,6 +11,7 @@ use super::store::VolumeStore;
 use crate::containers::identity::container_name;
 use crate::driver::RunningTask;
 use crate::pod_volumes::pod_mounts::PodMount;
+use crate::settings::AgentRole;
 
 /// A running container of an allocation, or a Pod of Kubernetes, that has a volume mounted.
 pub(super) struct VolumeWriter {
@@ -23,6 +24,12 @@ pub(super) struct VolumeWriter {
     pub is_listed: bool,
     /// The longest pause that it survives: until its lease runs out, or its probes fail.
     pub pause_max: Option<Duration>,
+}
+
+/// Returns true if a pause stops everything that is known to write to a volume.
+pub(super) fn can_pause(volume: &OrderedVolume, writers: &[VolumeWriter]) -> bool {
+    writers.iter().all(|writer| writer.method == BackupMethod::Pause)
+        && !volume.host_path.as_ref().is_some_and(|path| path.has_remote_writers)
 }
 
 impl VolumeStore<'_> {
@@ -46,9 +53,9 @@ impl VolumeStore<'_> {
 
     /// Returns the running containers of the allocations with a volume, except those that mount it read-only.
     pub async fn writers(&self, volume: &OrderedVolume) -> Vec<VolumeWriter> {
-        let Some(engine) = &self.engine else {
+        if self.agent.settings.role == AgentRole::Volumes {
             return self.writing_pods(volume);
-        };
+        }
         let mut allocations = BTreeSet::from_iter(volume.allocations.iter().copied());
         let report = self.agent.volumes.report().borrow().clone();
         let mounted = report.iter().flat_map(|report| &report.mounted);
@@ -63,19 +70,36 @@ impl VolumeStore<'_> {
             let first = writers.len();
             for spec in &of.group.tasks {
                 let is_container = matches!(spec.driver.as_str(), "docker" | "podman");
-                let Some(task) = runner.running(&spec.name).filter(|_| is_container) else {
+                let Some(task) = runner.running(&spec.name) else {
+                    continue;
+                };
+                let method = BackupMethod::of(&of.version.job, &of.group, spec);
+                let Some(engine) = self.engine.as_ref().filter(|_| is_container) else {
+                    // Nothing pauses a process. If it writes to its host volume meanwhile, the change times show that.
+                    if volume.host_path.is_some() && !spec.volume_mounts.is_empty() && method != BackupMethod::Pause {
+                        writers.push(VolumeWriter {
+                            task: Some(task),
+                            container: String::new(),
+                            method,
+                            is_listed: true,
+                            pause_max: None,
+                        });
+                    }
                     continue;
                 };
                 let container = container_name(&of, &spec.name);
                 let question = ["container", "inspect", "--format={{json .Mounts}}", &container];
                 let mounts = engine.ask(&question).await.unwrap_or_default();
                 let mut mounts: Vec<Value> = serde_json::from_str(&mounts).unwrap_or_default();
-                mounts.retain(|mount| mount["Name"] == volume.engine_name.as_str());
+                mounts.retain(|mount| match &volume.host_path {
+                    Some(host_path) => mount["Source"] == host_path.path.as_str(),
+                    None => mount["Name"] == volume.engine_name.as_str(),
+                });
                 if mounts.is_empty() || mounts.iter().any(|mount| mount["RW"] != false) {
                     writers.push(VolumeWriter {
                         task: Some(task),
                         container,
-                        method: BackupMethod::of(&of.version.job, &of.group, spec),
+                        method,
                         is_listed: !mounts.is_empty(),
                         pause_max: runner.lease_left(),
                     });

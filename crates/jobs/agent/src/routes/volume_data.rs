@@ -42,7 +42,7 @@ const ORDER_BYTES_MAX: usize = 16 << 20;
 /// The longest wait for the end of containers that the cluster counts as stopped or lost.
 const CONTAINERS_WAIT_MAX: Duration = Duration::from_secs(45);
 
-fn failed(error: impl std::error::Error + 'static) -> ClientRefusal {
+pub(super) fn failed(error: impl std::error::Error + 'static) -> ClientRefusal {
     ClientRefusal::failed(ErrorChain(&error).to_string())
 }
 
@@ -86,7 +86,7 @@ pub(super) async fn answer(agent: &AgentShared, request: Request) -> ClientAnswe
     }
 }
 
-async fn read_order<T: DeserializeOwned>(body: Body) -> Result<T, ClientRefusal> {
+pub(super) async fn read_order<T: DeserializeOwned>(body: Body) -> Result<T, ClientRefusal> {
     let order = read_within(body, ORDER_BYTES_MAX, REQUEST_TIME_MAX)
         .await
         .map_err(failed)?;

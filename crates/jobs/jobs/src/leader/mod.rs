@@ -48,7 +48,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 pub(crate) use self::agents::connected_allocation;
-pub use self::backups::{JobsLeader, restored_volumes_announcement};
+pub use self::backups::{JobsLeader, restored_places_announcement};
 use self::batch::{ExecutedBatch, ExecutedCommand};
 use self::long_batch::LongBatchSignal;
 pub use self::stale_copy::StaleReads;
@@ -211,9 +211,8 @@ impl TermLoop {
         let mut seed = [0; 32];
         (settings.entropy)(&mut seed).map_err(|error| StoreError::unavailable_because("no random bytes", error))?;
         let (restored, now_ns) = (storage.restored(&view), settings.now_ns());
-        let places = restored.and_then(|restored| backups::restored_volumes(&view, restored));
-        let has_places = places.is_some();
-        let after_restore = Vec::from_iter(places.map(VolumeCommand::Restored));
+        let after_restore = restored.map_or_else(Vec::new, |restored| backups::restored_places(&view, restored));
+        let has_places = !after_restore.is_empty();
         let loading = storage.clone();
         let loaded = task::blocking(move || loading.take_over(&view, seed, now_ns, after_restore)).await?;
         let LoadedWork {
@@ -230,7 +229,7 @@ impl TermLoop {
         let begin = VolumeCommand::Mirror(MirrorCommand::BeginTerm { cluster_epoch });
         execute_at_start(&storage, &mut working, WorkCommand::Volume(begin), now_ns).await?;
         if let Some(restored) = restored.filter(|_| has_places) {
-            backups::withdraw_restored_volumes(&*settings.keyspace, restored).await?;
+            backups::withdraw_restored_places(&*settings.keyspace, restored).await?;
         }
         let snapshot = working.clone();
         let network = task::blocking(move || NetworkView::of_cluster(&snapshot)).await;

@@ -90,3 +90,84 @@ fn a_service_of_a_restored_snapshot_goes_to_its_restored_volume_on_a_node_that_j
         (copy.node, &copy.engine_name)
     );
 }
+
+/// Returns the changes for a job that mounts these paths, and leaves out the one at `/media`.
+fn with_paths(binds: &[&str]) -> Value {
+    json!({"task": {"Config": {"volumes": binds}, "Meta": {"revoada.backup-skip": "/media"}}})
+}
+
+#[test]
+fn a_backup_needs_the_written_paths_on_the_node_of_their_data() {
+    let mut bench = SchedulerBench::new(1);
+    let binds = [
+        "/srv/${NOMAD_JOB_ID}/${meta.rack}:/d",
+        "/srv/films:/media",
+        "/srv/ro:/r:ro",
+        "/x/${OTHER}:/o",
+    ];
+    bench.send(run("db", 1, &with_paths(&binds)));
+    assert_eq!(bench.state.written_host_paths(), [], "nothing has started");
+    bench.converge();
+    let (allocation, written) = (bench.live().remove(0), bench.state.written_host_paths());
+    let paths = Vec::from_iter(written.iter().map(|one| (one.origin.path.as_str(), one.is_known)));
+    let own = format!("/srv/db/r{}", allocation.node.0 % 2);
+    assert_eq!(paths, [(own.as_str(), true), ("/x/${OTHER}", false)]);
+    assert_eq!(Vec::from_iter(&written[0].allocations), [&allocation.id]);
+    assert_eq!(bench.state.jobs_writing(allocation.node, "/srv/films/old"), [key("db")]);
+
+    let places = ["/srv/new".to_owned(), "/srv/db/${meta.rack}".to_owned()].into();
+    let added = bench.state.added_host_paths(&key("db"), &places);
+    assert_eq!(Vec::from_iter(added.iter().map(|one| one.path.as_str())), ["/srv/new"]);
+
+    bench.send(stop("db", false));
+    bench.converge();
+    let stopped = bench.state.written_host_paths();
+    assert_eq!(
+        (&stopped[0].origin, stopped[0].allocations.len()),
+        (&written[0].origin, 0)
+    );
+}
+
+#[test]
+fn a_shared_path_is_read_once() {
+    let mut bench = SchedulerBench::new(0);
+    for number in [1, 2] {
+        let mut fingerprint = machine(number);
+        let nas = HostVolume {
+            path: "/nas".to_owned(),
+            read_only: false,
+            shared: true,
+        };
+        fingerprint.volumes.insert("nas".to_owned(), nas);
+        bench.send(join(number, fingerprint));
+    }
+    let mut changes = with_paths(&["/nas/app:/d", "/srv/own:/o"]);
+    changes["Type"] = "system".into();
+    bench.send(run("agent", 1, &changes));
+    bench.converge();
+    let written = bench.state.written_host_paths();
+    let paths = Vec::from_iter(
+        written
+            .iter()
+            .map(|one| (one.origin.path.as_str(), one.has_remote_writers)),
+    );
+    assert_eq!(paths, [("/srv/own", false), ("/srv/own", false), ("/nas/app", true)]);
+}
+
+#[test]
+fn a_service_of_a_restored_snapshot_follows_its_restored_host_path() {
+    let mut bench = SchedulerBench::new(2);
+    bench.send(run("db", 1, &with_paths(&["/srv/db:/d"])));
+    bench.converge();
+    let written = bench.state.written_host_paths().remove(0);
+    let claims = written.claims.into_iter().map(|key| RestoredClaim {
+        key,
+        node: WorkId(9),
+        node_name: "n9".to_owned(),
+    });
+    bench.send(WorkCommand::Volume(VolumeCommand::RestoredClaims(claims.collect())));
+    bench.send(WorkCommand::PurgeNode(written.origin.node));
+    bench.send(join(9, machine(9)));
+    bench.converge();
+    assert_eq!(bench.live()[0].node, WorkId(9));
+}

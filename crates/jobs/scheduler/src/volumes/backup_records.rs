@@ -1,8 +1,12 @@
 //! The options of jobs for the backups of their volumes, and the records of restored volumes.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
-use crate::{EngineCopy, ImageVolumeOwner, JobSpec, TaskGroup, TaskSpec, VolumeKey};
+use crate::{
+    DataClaimKey, EngineCopy, ImageVolumeOwner, JobSpec, NamespacedName, TaskGroup, TaskSpec, VolumeKey, WorkId,
+};
 
 /// The treatment of a task while its volumes are backed up.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,6 +49,64 @@ pub struct RestoredVolume {
     pub engine: String,
     /// The volume of an engine that has its files now.
     pub copy: EngineCopy,
+}
+
+/// The node to which the host paths of a snapshot's claim were restored.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestoredClaim {
+    /// The claim.
+    pub key: DataClaimKey,
+    /// The node.
+    pub node: WorkId,
+    /// Its name.
+    pub node_name: String,
+}
+
+/// A host path or a host volume on a node.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct HostPathOrigin {
+    /// The node.
+    pub node: WorkId,
+    /// Its name.
+    pub node_name: String,
+    /// The path there.
+    pub path: String,
+    /// Its name, if it is a host volume.
+    pub volume: Option<String>,
+    /// Other nodes see the same files.
+    pub is_shared: bool,
+    /// The node is untrusted.
+    pub is_untrusted: bool,
+}
+
+impl HostPathOrigin {
+    /// Returns true if both stand for the same files.
+    pub fn is_same_place(&self, other: &Self) -> bool {
+        let is_same_path = self.path == other.path || (self.volume.is_some() && self.volume == other.volume);
+        is_same_path && (self.node == other.node || (self.is_shared && other.is_shared))
+    }
+}
+
+/// A host path in which stored jobs have data. A backup records its place, its jobs and its claims.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct WrittenHostPath {
+    /// Its place.
+    pub origin: HostPathOrigin,
+    /// The jobs.
+    pub jobs: BTreeSet<NamespacedName>,
+    /// The claims that it is a part of.
+    pub claims: BTreeSet<DataClaimKey>,
+    /// The path is known. Otherwise it still has variables, or is the name of a host volume that the node lacks.
+    #[serde(skip)]
+    pub is_known: bool,
+    /// The allocations of its node that may write to it.
+    #[serde(skip)]
+    pub allocations: BTreeSet<WorkId>,
+    /// It is shared, and allocations of other nodes may write to it.
+    #[serde(skip)]
+    pub has_remote_writers: bool,
 }
 
 /// Data of a group that is on its node's disk but in no volume.

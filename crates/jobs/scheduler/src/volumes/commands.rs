@@ -265,6 +265,7 @@ impl WorkState {
             VolumeCommand::Adopt(adoption) => self.adopt_volume(&adoption)?,
             VolumeCommand::BackedUp { volumes, time_ns } => self.note_backup(&volumes, time_ns),
             VolumeCommand::Restored(volumes) => self.relocate_restored(&volumes),
+            VolumeCommand::RestoredClaims(claims) => self.relocate_restored_claims(&claims),
             VolumeCommand::Mirror(command) => return self.run_mirror_command(command),
             VolumeCommand::Binding(command) => return self.run_binding_command(command),
         }

@@ -1,5 +1,6 @@
 //! Data on nodes: volumes, host paths, and their moves and backups. `mirrors` has the mirrored volumes.
 
+pub(crate) mod backup_paths;
 pub(crate) mod backup_records;
 pub(crate) mod backup_skips;
 pub(crate) mod backups;

@@ -274,6 +274,8 @@ pub enum VolumeCommand {
     },
     /// Points the records of a snapshot that was just restored at the volumes that were restored with it.
     Restored(Vec<crate::RestoredVolume>),
+    /// Points the claims of such a snapshot at the nodes that have got their host paths.
+    RestoredClaims(Vec<crate::RestoredClaim>),
     /// Changes a mirrored volume.
     Mirror(crate::MirrorCommand),
     /// Changes the volume of a PersistentVolume.

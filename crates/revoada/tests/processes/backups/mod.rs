@@ -3,6 +3,7 @@
 mod databases;
 mod disaster;
 mod failures;
+mod host_paths;
 mod jobs;
 mod volumes;
 

@@ -28,6 +28,7 @@ use crate::commands::apps::job::runners::is_work_kind;
 use crate::commands::apps::job::submit;
 use crate::commands::apps::job::volume_checks::VolumeAnswers;
 use crate::commands::apps::job::work::{AppliedWork, ApplyStep};
+use crate::commands::cluster::backup::large_paths::LargePaths;
 use crate::commands::cluster::declare;
 use crate::commands::interruption::Interruption;
 use crate::connect::{CommandContext, RespondingNode};
@@ -92,6 +93,8 @@ pub struct ApplyArguments {
     /// Program that may have old volumes of a Compose project [default: docker, podman]
     #[arg(long, value_name = "PROGRAM", env = "REVOADA_ENGINE")]
     pub engine: Option<PathBuf>,
+    #[command(flatten)]
+    pub large_paths: LargePaths,
 }
 
 pub async fn run(context: &CommandContext, arguments: &ApplyArguments) -> CommandOutcome {
@@ -137,6 +140,7 @@ pub async fn run(context: &CommandContext, arguments: &ApplyArguments) -> Comman
     }
     let work = Box::pin(AppliedWork::prepare(context, documents, arguments)).await?;
     context.name_target()?;
+    Box::pin(arguments.large_paths.before_work(context, &work, *dry_run)).await?;
     let mut applying = ApplyProgress {
         context,
         interruption: Interruption::listen()?,

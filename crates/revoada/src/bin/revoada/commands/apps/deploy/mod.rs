@@ -31,6 +31,7 @@ use super::job::runners::WorkRunners;
 use super::job::volume_checks::{VolumeAnswers, VolumeChecks};
 use super::job::{compose_cluster, secret, submit};
 use crate::commands::access::permissions;
+use crate::commands::cluster::backup::large_paths::LargePaths;
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::output::{TableCell, TextTable, printable};
@@ -79,6 +80,8 @@ pub struct DeployArguments {
     yes: bool,
     #[command(flatten)]
     volumes: VolumeAnswers,
+    #[command(flatten)]
+    large_paths: LargePaths,
 }
 
 /// A service that is healthy.
@@ -127,6 +130,7 @@ pub async fn run(context: &CommandContext, arguments: &DeployArguments) -> Comma
     let mut prepared = document.prepare(&model, compose, namespace, &cluster)?;
     Box::pin(secret::fill_external(context, &mut prepared)).await?;
     Box::pin(volumes.of_project(&mut prepared, &model, &folder)).await?;
+    Box::pin(arguments.large_paths.before_job(context, &prepared.job, *dry_run)).await?;
     if *dry_run {
         let planned = Box::pin(submit::submit(context, &prepared, None, true)).await?;
         let services: Vec<&str> = builds.iter().map(|build| build.service.as_str()).collect();

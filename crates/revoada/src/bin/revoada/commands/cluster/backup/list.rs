@@ -87,6 +87,15 @@ pub async fn check(context: &CommandContext) -> Result<(), CliError> {
     Err(CliError::new(ErrorKind::Unavailable, message).hint(hint).exit(1))
 }
 
+fn describe_copy(method: CopyMethod, paused_ms: u64) -> String {
+    match (method, paused_ms) {
+        (CopyMethod::Instant, 0) => "while idle".to_owned(),
+        (CopyMethod::Instant, ms) => format!("in a pause of {:.1} s", ms as f64 / 1_000.0),
+        (CopyMethod::Dump, _) => "live, after a dump".to_owned(),
+        (CopyMethod::Live, _) => "live".to_owned(),
+    }
+}
+
 fn render_report(report: &BackupReport, device: OutputDevice) -> String {
     let volumes = counted(report.volumes.len() as u64, "volume", "volumes");
     let parts = match &report.job {
@@ -105,12 +114,7 @@ fn render_report(report: &BackupReport, device: OutputDevice) -> String {
     );
     let mut table = TextTable::new(&["NAMESPACE", "VOLUME", "NODE", "SIZE", "SNAPSHOT", "COPIED"]);
     for volume in &report.volumes {
-        let method = match (volume.method, volume.paused_ms) {
-            (CopyMethod::Instant, 0) => "while idle".to_owned(),
-            (CopyMethod::Instant, ms) => format!("in a pause of {:.1} s", ms as f64 / 1_000.0),
-            (CopyMethod::Dump, _) => "live, after a dump".to_owned(),
-            (CopyMethod::Live, _) => "live".to_owned(),
-        };
+        let method = describe_copy(volume.method, volume.paused_ms);
         let cells = [
             &volume.namespace,
             &volume.name,
@@ -122,6 +126,14 @@ fn render_report(report: &BackupReport, device: OutputDevice) -> String {
         table.row(cells.map(|cell| cell.as_str().into()));
     }
     if !report.volumes.is_empty() {
+        text += &table.render(device);
+    }
+    let mut table = TextTable::new(&["HOST PATH", "NODE", "SIZE", "SNAPSHOT", "COPIED"]);
+    for path in &report.host_paths {
+        let (size, method) = (byte_size(path.bytes), describe_copy(path.method, path.paused_ms));
+        table.row([&path.path, &path.node, &size, &path.snapshot, &method].map(|cell| cell.as_str().into()));
+    }
+    if !report.host_paths.is_empty() {
         text += &table.render(device);
     }
     text + &section("it lacks", &report.lacks)

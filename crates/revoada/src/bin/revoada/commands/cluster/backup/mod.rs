@@ -1,6 +1,7 @@
 //! `backup`: backups of everything in a restic repository, and with `--to`, snapshots in a folder.
 
 mod folder;
+pub mod large_paths;
 mod list;
 pub mod operation;
 pub mod repository;
@@ -28,8 +29,8 @@ Examples:
   revoada backup --to /srv/backups      only a snapshot, for cron or a timer
   revoada backup --every 6h --keep 20 --to /srv/backups
 
-After `backup setup`, the cluster backs up its snapshot, all volumes, pushed
-images and pinned files into an encrypted repository. Every trusted node needs
+After `backup setup`, the cluster backs up its snapshot, all volumes and host
+paths, images and pinned files into an encrypted repository. Trusted nodes need
 the program restic. `revoada volume restore` brings back a single volume,
 and `revoada job restore` all volumes of a job.
 

@@ -10,6 +10,7 @@ use revoada_core::error::ErrorKind;
 use revoada_core::roles::MemberLiveness;
 use revoada_store::admin::ClusterStatus;
 
+use super::backup::large_paths::LargePaths;
 use crate::connect::{CommandContext, RespondingNode};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 
@@ -70,6 +71,8 @@ pub enum UpgradeCommand {
         /// Does not ask for confirmation
         #[arg(long)]
         yes: bool,
+        #[command(flatten)]
+        large_paths: LargePaths,
     },
 }
 
@@ -92,11 +95,11 @@ pub async fn run(context: &CommandContext, arguments: &UpgradeArguments) -> Comm
     if let Some(program) = arguments.rollout.program() {
         return rollout::start(context, program, &arguments.rollout).await;
     }
-    let yes = match arguments.what {
+    let (yes, large_paths) = match arguments.what {
         None => return check::run(context).await,
         Some(UpgradeCommand::Status) => return status::run(context).await,
         Some(UpgradeCommand::Rollback { yes, detach }) => return rollout::roll_back(context, yes, detach).await,
-        Some(UpgradeCommand::Finish { yes }) => yes,
+        Some(UpgradeCommand::Finish { yes, ref large_paths }) => (yes, large_paths),
     };
     let RespondingNode { client, status } = context.find().await?;
     // The node refuses that too, but only after the question.
@@ -117,6 +120,7 @@ pub async fn run(context: &CommandContext, arguments: &UpgradeArguments) -> Comm
     // question.
     let upgrade = status.cluster.upgrade.as_ref();
     if upgrade.is_some_and(|upgrade| upgrade.waits_for.is_empty()) {
+        Box::pin(large_paths.before_finish(context)).await?;
         context.confirm(&consequences(&status), yes).await?;
     }
     let finished = context.call(async |client| client.finish_upgrade().await).await?;
