@@ -67,7 +67,9 @@ pub use agent::{NodeAgent, TaskLease};
 pub use backup::messages::{
     CopyMethod, NodeBackupEvent, NodeBackupOrder, OrderedVolume, SavedVolume, VolumeRestoreOrder,
 };
-pub use backup::messages::{HostPathFacts, HostPathQuestion, HostPathRestoreOrder, OrderedHostPath};
+pub use backup::messages::{
+    HostPathFacts, HostPathQuestion, HostPathRestoreOrder, NodeArchiveEvent, NodeArchiveOrder, OrderedHostPath,
+};
 pub use duplex::body_of;
 pub use helpers::{abort_mirrors, delete_volumes, helper_main, kill_tasks, stop_writers};
 pub use hooks::{AllocationHook, HookError, HookedAllocation};

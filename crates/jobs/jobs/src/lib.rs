@@ -35,7 +35,9 @@ pub use revoada_agent::{
     AgentRole, AgentSettings, CopyMethod, LoopbackRegistry, MirrorKey, NodeAddress, NodeBackupEvent, NodeBackupOrder,
     OrderedVolume, PodVolumeUse, PublishError, SavedVolume, VolumeRestoreOrder,
 };
-pub use revoada_agent::{HostPathFacts, HostPathQuestion, HostPathRestoreOrder, OrderedHostPath};
+pub use revoada_agent::{
+    HostPathFacts, HostPathQuestion, HostPathRestoreOrder, NodeArchiveEvent, NodeArchiveOrder, OrderedHostPath,
+};
 pub use revoada_jobs_api::{JobsMember, WorkFailure};
 pub use revoada_scheduler::{HostVolume, WorkId};
 pub use roster::WorkRoster;

@@ -1,4 +1,4 @@
-//! The orders of the leader for backups and restores, and the answers of a node. Only trusted nodes get orders.
+//! The orders of the leader for backups and restores, and the answers of a node. Only trusted nodes get a repository.
 
 use std::path::PathBuf;
 
@@ -138,6 +138,51 @@ pub struct VolumeRestoreOrder {
     pub repository: ResticRepository,
     /// restic's id of the snapshot.
     pub snapshot: String,
+    /// The snapshot has the volume as the tar archive [`NodeArchiveOrder::FILE`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_archive: bool,
+}
+
+/// The volumes that an untrusted node has to send as tar archives. They have no tags and no parents.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct NodeArchiveOrder {
+    /// The bound of each pause.
+    pub pause_max_ms: u64,
+    /// The volumes.
+    pub volumes: Vec<OrderedVolume>,
+}
+
+impl NodeArchiveOrder {
+    /// The name of such an archive in its snapshot.
+    pub const FILE: &'static str = "data.tar";
+}
+
+/// A line of a node's answer to a [`NodeArchiveOrder`]. It sends one archive after the other.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum NodeArchiveEvent {
+    /// An archive begins.
+    Begin {
+        /// The position of its volume in the order.
+        volume: usize,
+        /// The way in which it is copied.
+        method: CopyMethod,
+        /// The time for which its writers were paused.
+        paused_ms: u64,
+    },
+    /// So many bytes of it follow this line.
+    Data(usize),
+    /// It is complete.
+    End,
+    /// A volume has no archive, or the one that has begun is of no use.
+    Failed {
+        /// The position of the volume.
+        volume: usize,
+        /// The problem, with the remedy.
+        reason: String,
+        /// It is a host path that no backup reads.
+        is_left_out: bool,
+    },
 }
 
 /// A question about host paths. The answer is a list of [`HostPathFacts`] in the same order.

@@ -7,7 +7,6 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use revoada_core::timestamp::milliseconds;
 use revoada_restic::{BackupRun, Restic, ResticFault, ResticProcess, SavedSnapshot};
-use revoada_scheduler::{BackupMethod, WorkId};
 use rustix::fs::{CWD, Mode};
 use tokio::net::unix::pipe;
 use tokio::sync::mpsc::UnboundedSender;
@@ -17,8 +16,7 @@ use super::VolumeBackupError;
 use super::messages::{CopyMethod, NodeBackupEvent, NodeBackupOrder, OrderedHostPath, SavedVolume};
 use super::pause::ContainerPause;
 use super::store::{ROOT, StoredVolume, VolumeAccess, VolumeStore};
-use super::writers::{VolumeWriter, can_pause};
-use crate::checks::run_script;
+use super::writers::{DumpCommands, VolumeWriter, can_pause, containers_of, pause_limit, with_common_writers};
 use crate::clock::unix_time_ns;
 use crate::volume_program::{COUNT_CHANGED, MARK_CHANGED, SYNC};
 
@@ -30,8 +28,6 @@ const GATE: &str = "gate";
 const GATE_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The most by which the times of files lag behind the clock: a few ticks of the kernel.
 const FILE_CLOCK_LAG_NS: u64 = 50_000_000;
-/// The time limit of a dump command.
-const DUMP_TIME_MAX: Duration = Duration::from_secs(6 * 3_600);
 
 /// A volume while it is backed up.
 struct OpenVolume {
@@ -47,26 +43,7 @@ pub(super) struct NodeBackup<'a> {
     restic: Restic,
     order: &'a NodeBackupOrder,
     events: &'a UnboundedSender<NodeBackupEvent>,
-    /// The dump commands that have succeeded. Each runs once in an allocation, however many volumes that has.
-    dumps: BTreeSet<(WorkId, String)>,
-}
-
-/// Joins the volumes that have a common container. `containers` has those of each volume.
-fn with_common_writers(containers: BTreeMap<usize, BTreeSet<String>>) -> Vec<Vec<usize>> {
-    let mut groups: Vec<(Vec<usize>, BTreeSet<String>)> = Vec::new();
-    for (volume, mut writers) in containers {
-        let tied: Vec<_> = groups
-            .extract_if(.., |(_, others)| !others.is_disjoint(&writers))
-            .collect();
-        let mut volumes = Vec::new();
-        for (others, their_writers) in tied {
-            volumes.extend(others);
-            writers.extend(their_writers);
-        }
-        volumes.push(volume);
-        groups.push((volumes, writers));
-    }
-    groups.into_iter().map(|(volumes, _)| volumes).collect()
+    dumps: DumpCommands,
 }
 
 impl<'a> NodeBackup<'a> {
@@ -81,7 +58,7 @@ impl<'a> NodeBackup<'a> {
             restic,
             order,
             events,
-            dumps: BTreeSet::new(),
+            dumps: DumpCommands::default(),
         }
     }
 
@@ -193,34 +170,9 @@ impl<'a> NodeBackup<'a> {
     async fn copy_live(
         &mut self,
         position: usize,
-        mut writers: Vec<VolumeWriter>,
+        writers: Vec<VolumeWriter>,
     ) -> Result<SavedVolume, VolumeBackupError> {
-        let mut method = CopyMethod::Live;
-        // The command of a Pod belongs into the container that has the volume.
-        writers.sort_by_key(|writer| !writer.is_listed);
-        for VolumeWriter {
-            task, method: asked, ..
-        } in &writers
-        {
-            let (BackupMethod::Dump(command), Some(task)) = (asked, task) else {
-                continue;
-            };
-            let (allocation, script) = (&task.task.of.allocation, ["sh", "-c", command].map(str::to_owned));
-            method = CopyMethod::Dump;
-            if self.dumps.contains(&(allocation.id, command.clone())) {
-                continue;
-            }
-            let reason = match run_script(task, &script, DUMP_TIME_MAX).await {
-                Ok(exit) if exit.code == 0 => {
-                    self.dumps.insert((allocation.id, command.clone()));
-                    continue;
-                }
-                Ok(exit) => format!("it exited with {}: {:?}", exit.code, exit.output.trim()),
-                Err(reason) => reason,
-            };
-            let task = allocation.name();
-            return Err(VolumeBackupError::Dump { task, reason });
-        }
+        let method = self.dumps.run(writers).await?;
         let volume = self.open(position).await?;
         let since_ns = self.begin_watching(std::slice::from_ref(&volume)).await?;
         let pass = self.start_pass(&volume, VolumeAccess::ReadLive, method.tag(), &[])?;
@@ -311,12 +263,7 @@ impl<'a> NodeBackup<'a> {
         for volume in volumes {
             writers.extend(self.store.writers(&self.order.volumes[volume.position]).await);
         }
-        // A paused process may not be killable, and exclusive work has to be dead when its lease has run out.
-        let bounds = writers.iter().filter_map(|writer| writer.pause_max);
-        let limit = bounds.fold(Duration::from_millis(self.order.pause_max_ms), Duration::min);
-        let containers = Vec::from_iter(BTreeSet::from_iter(
-            writers.iter().map(|writer| writer.container.as_str()),
-        ));
+        let (containers, limit) = (containers_of(&writers), pause_limit(&writers, self.order.pause_max_ms));
         let (agent, began) = (self.store.agent, Instant::now());
         let mut pause = match containers.is_empty() {
             true => None,
@@ -369,18 +316,5 @@ fn instant(saved: SavedSnapshot, paused: Duration) -> SavedVolume {
         method: CopyMethod::Instant,
         bytes: saved.bytes,
         paused_ms: milliseconds(paused),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn volumes_share_a_pause_if_a_chain_of_writers_joins_them() {
-        let writers: [&[&str]; 6] = [&["db"], &[], &["web"], &["cache"], &["db", "web"], &[]];
-        let writers = writers.map(|names| names.iter().map(|name| (*name).to_owned()).collect());
-        let groups = with_common_writers(writers.into_iter().enumerate().collect());
-        assert_eq!(groups, [vec![1], vec![3], vec![0, 2, 4], vec![5]]);
     }
 }

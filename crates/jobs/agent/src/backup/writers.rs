@@ -1,17 +1,22 @@
 //! The containers that can write to a volume.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use revoada_scheduler::BackupMethod;
+use revoada_scheduler::{BackupMethod, WorkId};
 use serde_json::Value;
 
-use super::messages::OrderedVolume;
+use super::VolumeBackupError;
+use super::messages::{CopyMethod, OrderedVolume};
 use super::store::VolumeStore;
+use crate::checks::run_script;
 use crate::containers::identity::container_name;
 use crate::driver::RunningTask;
 use crate::pod_volumes::pod_mounts::PodMount;
 use crate::settings::AgentRole;
+
+/// The time limit of a dump command.
+const DUMP_TIME_MAX: Duration = Duration::from_secs(6 * 3_600);
 
 /// A running container of an allocation, or a Pod of Kubernetes, that has a volume mounted.
 pub(super) struct VolumeWriter {
@@ -30,6 +35,74 @@ pub(super) struct VolumeWriter {
 pub(super) fn can_pause(volume: &OrderedVolume, writers: &[VolumeWriter]) -> bool {
     writers.iter().all(|writer| writer.method == BackupMethod::Pause)
         && !volume.host_path.as_ref().is_some_and(|path| path.has_remote_writers)
+}
+
+/// Joins the volumes that have a common container. `containers` has those of each volume.
+pub(super) fn with_common_writers(containers: BTreeMap<usize, BTreeSet<String>>) -> Vec<Vec<usize>> {
+    let mut groups: Vec<(Vec<usize>, BTreeSet<String>)> = Vec::new();
+    for (volume, mut writers) in containers {
+        let tied: Vec<_> = groups
+            .extract_if(.., |(_, others)| !others.is_disjoint(&writers))
+            .collect();
+        let mut volumes = Vec::new();
+        for (others, their_writers) in tied {
+            volumes.extend(others);
+            writers.extend(their_writers);
+        }
+        volumes.push(volume);
+        groups.push((volumes, writers));
+    }
+    groups.into_iter().map(|(volumes, _)| volumes).collect()
+}
+
+/// Returns the containers of writers, each once.
+pub(super) fn containers_of(writers: &[VolumeWriter]) -> Vec<&str> {
+    Vec::from_iter(BTreeSet::from_iter(
+        writers.iter().map(|writer| writer.container.as_str()),
+    ))
+}
+
+/// Returns the bound of a pause. A paused process may not be killable, and exclusive work has to be dead when its lease has run out.
+pub(super) fn pause_limit(writers: &[VolumeWriter], pause_max_ms: u64) -> Duration {
+    let bounds = writers.iter().filter_map(|writer| writer.pause_max);
+    bounds.fold(Duration::from_millis(pause_max_ms), Duration::min)
+}
+
+/// The dump commands that have succeeded. Each runs once in an allocation, however many volumes that has.
+#[derive(Default)]
+pub(super) struct DumpCommands(BTreeSet<(WorkId, String)>);
+
+impl DumpCommands {
+    /// Runs those of a volume's writers, and returns the method of a copy without a pause.
+    pub async fn run(&mut self, mut writers: Vec<VolumeWriter>) -> Result<CopyMethod, VolumeBackupError> {
+        let mut method = CopyMethod::Live;
+        // The command of a Pod belongs into the container that has the volume.
+        writers.sort_by_key(|writer| !writer.is_listed);
+        for VolumeWriter {
+            task, method: asked, ..
+        } in &writers
+        {
+            let (BackupMethod::Dump(command), Some(task)) = (asked, task) else {
+                continue;
+            };
+            let (allocation, script) = (&task.task.of.allocation, ["sh", "-c", command].map(str::to_owned));
+            method = CopyMethod::Dump;
+            if self.0.contains(&(allocation.id, command.clone())) {
+                continue;
+            }
+            let reason = match run_script(task, &script, DUMP_TIME_MAX).await {
+                Ok(exit) if exit.code == 0 => {
+                    self.0.insert((allocation.id, command.clone()));
+                    continue;
+                }
+                Ok(exit) => format!("it exited with {}: {:?}", exit.code, exit.output.trim()),
+                Err(reason) => reason,
+            };
+            let task = allocation.name();
+            return Err(VolumeBackupError::Dump { task, reason });
+        }
+        Ok(method)
+    }
 }
 
 impl VolumeStore<'_> {
@@ -113,5 +186,18 @@ impl VolumeStore<'_> {
             }
         }
         writers
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn volumes_share_a_pause_if_a_chain_of_writers_joins_them() {
+        let writers: [&[&str]; 6] = [&["db"], &[], &["web"], &["cache"], &["db", "web"], &[]];
+        let writers = writers.map(|names| names.iter().map(|name| (*name).to_owned()).collect());
+        let groups = with_common_writers(writers.into_iter().enumerate().collect());
+        assert_eq!(groups, [vec![1], vec![3], vec![0, 2, 4], vec![5]]);
     }
 }
