@@ -6,6 +6,7 @@
 //!
 //! Volumes with a common writer, such as the tables and the log of a database, share one pause.
 
+pub(crate) mod archives;
 pub(crate) mod freeze;
 mod host_path;
 pub(crate) mod host_restore;
@@ -17,12 +18,13 @@ pub(crate) mod put_back;
 mod store;
 mod writers;
 
+use bytes::Bytes;
 use revoada_restic::{Restic, ResticError, ResticRepository};
 use revoada_scheduler::NodeFingerprint;
 use revoada_volume_archive::ArchiveSummary;
-use tokio::sync::mpsc::UnboundedSender;
+use tokio::sync::mpsc::{Sender, UnboundedSender};
 
-use self::messages::{NodeBackupEvent, NodeBackupOrder, VolumeRestoreOrder};
+use self::messages::{NodeArchiveOrder, NodeBackupEvent, NodeBackupOrder, VolumeRestoreOrder};
 use self::passes::NodeBackup;
 use self::store::{FOLDER, VolumeAccess, VolumeStore};
 use crate::allocation::AgentShared;
@@ -60,6 +62,17 @@ pub(crate) enum VolumeBackupError {
     LeftOut(&'static str),
     #[error("it does not exist; mount its disk, or leave it out with `x-revoada: {{ backup: {{ skip: [TARGET] }} }}`")]
     Missing,
+    #[error("an untrusted node copies the whole volume during the pause, which reached its bound of {0}")]
+    PackTooLong(humantime::Duration),
+    #[error(
+        "an untrusted node copies the whole volume to its own disk during the pause, and cannot write that copy; free some space"
+    )]
+    NoSpool,
+    #[error(
+        "an untrusted node can send only a folder that holds nothing of the system, the engine or the node; use a volume, or let the \
+         mount opt out"
+    )]
+    NoArchive,
 }
 
 /// The ways to do without a pause.
@@ -78,7 +91,7 @@ impl VolumeBackupError {
         };
         match self {
             Self::NotPaused(_) => format!("{self}; {advice}"),
-            Self::PauseTooLong(_) => {
+            Self::PauseTooLong(_) | Self::PackTooLong(_) => {
                 format!("{self}; raise the bound with `revoada backup setup --max-pause`{probes}, or {advice}")
             }
             Self::ChangedInPause => format!("{self}; stop that program, or {advice}"),
@@ -87,18 +100,27 @@ impl VolumeBackupError {
     }
 }
 
-/// As [`back_up`], but gives up when the machine shuts down: restic would keep a mirrored volume mounted, and a paused
-/// container cannot stop.
+/// Gives up a backup when the machine shuts down: it would keep a mirrored volume mounted, and a paused container cannot stop.
+async fn unless_shutting_down(agent: &AgentShared, backup: impl Future<Output = ()>) {
+    let mut machine = agent.fingerprint.subscribe();
+    tokio::select! {
+        () = backup => {}
+        () = async { drop(machine.wait_for(NodeFingerprint::is_shutting_down).await) } => {}
+    }
+}
+
+/// As [`back_up`], until the machine shuts down.
 pub(crate) async fn back_up_unless_shutting_down(
     agent: &AgentShared,
     order: NodeBackupOrder,
     events: &UnboundedSender<NodeBackupEvent>,
 ) {
-    let mut machine = agent.fingerprint.subscribe();
-    tokio::select! {
-        () = back_up(agent, order, events) => {}
-        () = async { drop(machine.wait_for(NodeFingerprint::is_shutting_down).await) } => {}
-    }
+    unless_shutting_down(agent, back_up(agent, order, events)).await;
+}
+
+/// As [`archives::send_archives`], until the machine shuts down.
+pub(crate) async fn archive_unless_shutting_down(agent: &AgentShared, order: NodeArchiveOrder, output: &Sender<Bytes>) {
+    unless_shutting_down(agent, archives::send_archives(agent, order, output)).await;
 }
 
 fn restic_of(agent: &AgentShared, repository: ResticRepository) -> Result<Restic, ResticError> {

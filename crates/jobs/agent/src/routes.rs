@@ -127,6 +127,10 @@ impl NodeAgent {
             let answer = volume_data::back_up(self.clone(), request.into_body()).await;
             return answer.unwrap_or_else(ClientRefusal::into_answer);
         }
+        if request.uri().path() == "/v1/client/volume-archives" {
+            let answer = volume_data::archives(self.clone(), request.into_body()).await;
+            return answer.unwrap_or_else(ClientRefusal::into_answer);
+        }
         if request.uri().path() == "/v1/client/backup-paths" {
             let answer = Box::pin(backup_paths::examine(self.shared(), request.into_body())).await;
             return answer.unwrap_or_else(ClientRefusal::into_answer);

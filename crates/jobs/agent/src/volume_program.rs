@@ -24,7 +24,7 @@ pub(crate) const RECEIVE: &str = "receive";
 /// Does the same from a bare archive.
 pub(crate) const IMPORT: &str = "import";
 /// Counts the inodes and blocks of the volume's files, and writes the result in JSON.
-pub(crate) const MEASURE: &str = "measure";
+pub(crate) const FOOTPRINT: &str = "footprint";
 
 /// For `revoada task survey MODE PATH SINCE_NS SKIPPED…`: counts the changed files, and writes the result in JSON.
 pub(crate) const COUNT_CHANGED: &str = "count-changed";
@@ -92,8 +92,8 @@ pub(crate) fn main(mode: &OsString, folder: &Path) -> io::Result<()> {
     let fill = match mode.to_str() {
         Some(SEND) => return revoada_volume_archive::send(folder, FileChanges::Refused, &mut output),
         Some(SEND_CHANGING) => return revoada_volume_archive::send(folder, FileChanges::Allowed, &mut output),
-        Some(MEASURE) => {
-            let result = revoada_volume_archive::measure(folder).map_err(ArchiveFailure::from);
+        Some(FOOTPRINT) => {
+            let result = revoada_volume_archive::footprint(folder).map_err(ArchiveFailure::from);
             return Ok(serde_json::to_writer(output, &result)?);
         }
         Some(RECEIVE) => revoada_volume_archive::receive,

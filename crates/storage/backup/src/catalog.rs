@@ -8,7 +8,7 @@
 //! | the head of a backup | `/cluster.snap`, `/backup.json`, `/certificates.json` | `backup=ID`, `head=JSON`, and `holds=SNAPSHOT` for each part |
 //! | the head of a job's backup | `/backup.json` | the same with `job-head=JSON`, so that 0.8.0 never takes it for a cluster's |
 //!
-//! A snapshot that no head holds belongs to no backup.
+//! A volume or a host path of an untrusted node is the archive `/data.tar`. A snapshot that no head holds belongs to no backup.
 
 use std::collections::BTreeMap;
 
@@ -81,6 +81,9 @@ pub(crate) struct VolumeOrigin {
     pub key: VolumeKey,
     pub node_name: String,
     pub owner: VolumeOwner,
+    /// Its node was untrusted, so its snapshot has a tar archive.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_archive: bool,
 }
 
 /// The snapshot of a volume.
@@ -206,6 +209,7 @@ impl VolumeOrigin {
                 job: record.job.clone(),
                 image: record.image.clone(),
             },
+            is_archive: false,
         }
     }
 

@@ -90,7 +90,9 @@ impl RestoredJob<'_> {
     ) -> Result<JobVolumePlan<'b>, BackupFailure> {
         let mut plan = JobVolumePlan::default();
         for &source in sources {
-            let VolumeOrigin { key, node_name, owner } = &source.origin;
+            let VolumeOrigin {
+                key, node_name, owner, ..
+            } = &source.origin;
             let named = self.state.volumes_named(&key.namespace, &key.name);
             let present = Vec::from_iter(named.map(Arc::as_ref).filter(|record| self.uses(record)));
             let is_alone = present.len() <= 1 && sources.iter().filter(|one| one.origin.is_named_as(key)).count() == 1;

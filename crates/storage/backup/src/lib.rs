@@ -1,14 +1,15 @@
 //! Backups of a whole cluster in a restic repository: its snapshot, its volumes, its host paths, its pushed images and its pinned files.
 //!
 //! The leader makes each backup. It has every trusted node store its own volumes, so their data never passes through the cluster.
-//! It then stores the images and files, and last the cluster's snapshot, whose tags name all other parts. So a backup exists
-//! completely or not at all, and the repository alone is enough to list and to restore it.
+//! Those of untrusted nodes pass through the leader. It then stores the images and files, and last the cluster's snapshot, whose
+//! tags name all other parts. So a backup exists completely or not at all, and the repository alone is enough to list and to restore it.
 //!
 //! The repository's credentials are in a key that no snapshot holds and no API reads. That is why a restored cluster writes to no
 //! repository before its own setup.
 
 #![warn(clippy::unwrap_used)]
 
+mod archive_relay;
 mod catalog;
 mod certificates;
 mod check;

@@ -13,6 +13,7 @@ use revoada_scheduler::{
     WrittenHostPath,
 };
 
+use crate::archive_relay::ArchiveRelay;
 use crate::catalog::{BackupCatalog, ClusterTags, PathSnapshot, VolumeOrigin, VolumeSnapshot, volume_label};
 use crate::error::to_json;
 use crate::host_paths::{describe_path, needed_paths};
@@ -88,7 +89,6 @@ fn obstacle(state: &WorkState, record: &VolumeRecord) -> Option<&'static str> {
         _ if state.is_left_out_of_backups(record) => Some("its services have opted out"),
         None => Some("its node was removed; restore it with `revoada volume restore`, or see `revoada job status`"),
         Some(node) if !node.trusted && state.is_upgrading() => Some(AWAITS_UPGRADE),
-        Some(node) if !node.trusted => Some("its node is untrusted, and never gets the repository's credentials"),
         _ if record.missing => Some(
             "its node's engine does not have it; restore it with `revoada volume restore`, or see `revoada job status`",
         ),
@@ -101,7 +101,6 @@ fn path_obstacle(state: &WorkState, path: &WrittenHostPath) -> Option<&'static s
     match state.get::<WorkNode>(&path.origin.node).filter(|node| !node.purged) {
         _ if state.is_upgrading() => Some(AWAITS_UPGRADE),
         None => Some("its node was removed; `revoada job status` shows the remedies"),
-        Some(node) if !node.trusted => Some("its node is untrusted, and never gets the repository's credentials"),
         _ if path.is_known => None,
         _ if path.origin.volume.is_some() => Some("its node no longer declares it"),
         _ => Some("its path has a variable that only the task knows; write the path itself, or let the mount opt out"),
@@ -268,7 +267,13 @@ impl VolumeBackup<'_> {
     }
 
     fn origin_of(&self, record: &VolumeRecord) -> VolumeOrigin {
-        VolumeOrigin::of(record)
+        VolumeOrigin {
+            is_archive: self
+                .state
+                .get::<WorkNode>(&record.key.node)
+                .is_some_and(|node| !node.trusted),
+            ..VolumeOrigin::of(record)
+        }
     }
 
     fn ordered(&self, backup: &str, subject: &BackupSubject) -> OrderedVolume {
@@ -323,13 +328,13 @@ impl VolumeBackup<'_> {
             }
             NodeBackupEvent::Failed { volume, reason } => drop(results.insert(volume, SubjectOutcome::Failed(reason))),
         };
-        let is_down = self
+        let unanswered = match self
             .state
             .get::<WorkNode>(&node)
-            .is_none_or(|node| node.status == WorkNodeStatus::Down);
-        let unanswered = match is_down {
-            true => "its node is down".to_owned(),
-            false => match self.ask(node, &order, &mut take).await {
+            .filter(|node| node.status != WorkNodeStatus::Down)
+        {
+            None => "its node is down".to_owned(),
+            Some(node) => match self.ask(node, &order, &mut take).await {
                 Ok(()) => "its node has stopped".to_owned(),
                 Err(error) => format!("its node does not answer: {}", ErrorChain(&error)),
             },
@@ -349,12 +354,22 @@ impl VolumeBackup<'_> {
 
     async fn ask(
         &self,
-        node: WorkId,
+        node: &WorkNode,
         order: &NodeBackupOrder,
         take: &mut (dyn FnMut(NodeBackupEvent) + Send),
     ) -> io::Result<()> {
+        if !node.trusted {
+            let (leader, restic) = (self.leader, self.restic);
+            let relay = ArchiveRelay {
+                leader,
+                restic,
+                node,
+                order,
+            };
+            return Box::pin(relay.run(take)).await;
+        }
         let request = request_to("/v1/client/volume-backup", to_json(order)).map_err(io::Error::other)?;
-        let answer = self.leader.cluster().ask_agent(node, request).await?;
+        let answer = self.leader.cluster().ask_agent(node.id, request).await?;
         if !answer.status().is_success() {
             return Err(io::Error::other(answer.status().to_string()));
         }

@@ -55,7 +55,11 @@ pub(crate) fn warnings_of(source: &VolumeSnapshot, transfer: &VolumeTransfer) ->
         }
     };
     let of_devices = (transfer.filled.left_out > 0).then_some("had device files, which were left out");
-    let warnings = of_method.into_iter().chain(of_devices);
+    let of_node = source
+        .origin
+        .is_archive
+        .then_some("was on an untrusted node; `revoada volume move` takes it to one again");
+    let warnings = of_method.into_iter().chain(of_devices).chain(of_node);
     warnings.map(|warning| format!("the volume {name} {warning}")).collect()
 }
 
@@ -246,7 +250,10 @@ impl BackupNode {
             owner: planned.owner.clone(),
             may_replace,
         };
-        let (leader, _) = self.require_jobs().await?;
+        let (leader, state) = self.require_jobs().await?;
+        if planned.source.origin.is_archive {
+            state.require_finished_upgrade("the restore of an untrusted node's volume")?;
+        }
         let begun = leader.cluster().execute(WorkCommand::Transfer(command)).await;
         let index = begun
             .map_err(|failure| BackupFailure::from(failure).about(&subject))?
@@ -254,6 +261,7 @@ impl BackupNode {
         let order = VolumeRestoreOrder {
             repository: restic.repository().clone(),
             snapshot: planned.source.id.clone(),
+            is_archive: planned.source.origin.is_archive,
         };
         // Soon after the restore of a snapshot, the same leader begins another term, which needs the order again.
         loop {

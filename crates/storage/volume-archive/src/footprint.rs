@@ -36,9 +36,9 @@ pub struct FilesFootprint {
 ///
 /// # Errors
 /// A folder cannot be read.
-pub fn measure(root: &Path) -> Result<FilesFootprint, ArchiveError> {
+pub fn footprint(root: &Path) -> Result<FilesFootprint, ArchiveError> {
     let (mut footprint, mut linked) = (FilesFootprint::default(), BTreeSet::new());
-    walk(open_root(root)?, b".", 0, &mut |folder, name, stat| {
+    walk(open_root(root)?, b".", 0, &[], &mut |folder, name, stat| {
         let kind = FileType::from_raw_mode(stat.st_mode);
         if !kind.is_dir() && stat.st_nlink > 1 && !linked.insert((stat.st_dev, stat.st_ino)) {
             return Ok(());
@@ -91,6 +91,9 @@ mod tests {
         File::create(at("hole")).unwrap().set_len(1 << 30).unwrap();
         symlink("byte", at("short")).unwrap();
         symlink("x".repeat(60), at("long")).unwrap();
-        assert_eq!(measure(volume.path()).unwrap(), FilesFootprint { inodes: 7, blocks: 5 });
+        assert_eq!(
+            footprint(volume.path()).unwrap(),
+            FilesFootprint { inodes: 7, blocks: 5 }
+        );
     }
 }

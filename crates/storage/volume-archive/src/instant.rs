@@ -37,7 +37,7 @@ impl ChangeTimes {
     fn of(root: &Path) -> Result<Self, ArchiveError> {
         let root = open_root(root)?;
         let mut sum = hash(&fs::fstat(&root).map_err(failed("open", b""))?);
-        walk(root, b".", 0, &mut |_, _, stat| {
+        walk(root, b".", 0, &[], &mut |_, _, stat| {
             // The users of a named pipe, a socket or a device change no data.
             let kind = FileType::from_raw_mode(stat.st_mode);
             if matches!(kind, FileType::RegularFile | FileType::Directory | FileType::Symlink) {

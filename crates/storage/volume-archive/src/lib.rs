@@ -25,7 +25,7 @@ mod writer;
 
 pub use entry::ArchiveSummary;
 pub use error::{ArchiveError, ArchiveFailure};
-pub use footprint::{FilesFootprint, measure};
+pub use footprint::{FilesFootprint, footprint};
 pub use frames::FrameReader;
 pub use pack::FileChanges;
 pub use survey::{FileTree, count_changed, finish_restore, mark_changed, measure};

@@ -27,16 +27,19 @@ use tokio_util::task::AbortOnDropHandle;
 use super::limits::REQUEST_TIME_MAX;
 use super::request::{ClientAnswer, ClientQuery, ClientRefusal, JSON, typed_answer};
 use crate::allocation::AgentShared;
+use crate::backup::messages::VolumeRestoreOrder;
 use crate::containers::engine::EngineClient;
 use crate::driver::CommandLine;
 use crate::subprocess::{OutputPipe, SessionLeader};
-use crate::volume_program::{IMPORT, MEASURE, RECEIVE, SEND, SEND_CHANGING};
+use crate::volume_program::{FOOTPRINT, IMPORT, RECEIVE, SEND, SEND_CHANGING};
 use crate::{NodeAgent, backup};
 
 /// The size of one read from the program.
 const CHUNK_BYTES: usize = 128 << 10;
 /// The most bytes that are read of the program's result or error.
 const RESULT_BYTES_MAX: u64 = 16 << 10;
+/// The most parts of archives that wait for the leader.
+const PARTS_WAITING_MAX: usize = 8;
 /// The largest order for a backup or a restore.
 const ORDER_BYTES_MAX: usize = 16 << 20;
 /// The longest wait for the end of containers that the cluster counts as stopped or lost.
@@ -106,6 +109,23 @@ pub(super) async fn back_up(agent: NodeAgent, body: Body) -> ClientAnswer {
         Some((line, (received, work)))
     });
     Ok(typed_answer("application/x-ndjson", Body::from_stream(lines)))
+}
+
+/// Answers with the archives of volumes, for the backup of an untrusted node. The work ends when the answer is dropped.
+pub(super) async fn archives(agent: NodeAgent, body: Body) -> ClientAnswer {
+    let (order, (output, received)) = (
+        read_order(body).await?,
+        tokio::sync::mpsc::channel::<Bytes>(PARTS_WAITING_MAX),
+    );
+    let work = tokio::spawn(async move {
+        let work = backup::archive_unless_shutting_down(agent.shared(), order, &output);
+        agent.shared().detached.run_until_cancelled(Box::pin(work)).await
+    });
+    let parts = stream::unfold((received, AbortOnDropHandle::new(work)), |(mut received, work)| async {
+        let part = received.recv().await?;
+        Some((io::Result::Ok(part), (received, work)))
+    });
+    Ok(typed_answer("application/octet-stream", Body::from_stream(parts)))
 }
 
 /// Pulls the images of a group, and answers with the folders that they declare as volumes and that no mount covers. The pull
@@ -274,7 +294,7 @@ impl EngineVolume<'_> {
     }
 
     async fn measure(&self) -> Result<VolumeFootprint, ClientRefusal> {
-        let program = self.start(MEASURE, Stdio::null()).await?;
+        let program = self.start(FOOTPRINT, Stdio::null()).await?;
         let FilesFootprint { inodes, blocks } = program.result::<FilesFootprint>().await?;
         Ok(VolumeFootprint { inodes, blocks })
     }
@@ -290,7 +310,11 @@ impl EngineVolume<'_> {
 
     /// Creates the volume, and answers when it has the files of the snapshot that `body` names on its disk.
     async fn restore(&self, body: Body) -> ClientAnswer {
-        let order = read_order(body).await?;
+        let order: VolumeRestoreOrder = read_order(body).await?;
+        if order.is_archive {
+            let archive = backup::archives::stored_archive(self.agent, order).map_err(failed)?;
+            return self.fill(IMPORT, Body::from_stream(archive)).await;
+        }
         self.create().await?;
         let restored = backup::restore(self.agent, self.name, order).await.map_err(failed)?;
         let footprint = self.measure().await.ok();

@@ -60,12 +60,8 @@ async fn three_new_machines_restore_the_application_with_its_rows_and_its_image(
     let setup = old.machines[1].json(&format!("backup setup {repository} --every off --max-pause 2min"));
     assert_eq!(setup["nodes"], serde_json::json!(["node-1", "node-2", "node-3"]));
     let password = format!("RESTIC_PASSWORD={}", setup["password"]);
-    let backup = first.does("! revoada --dir node backup now");
-    for text in [
-        "5 volumes, 1 image and 1 pinned file",
-        "agents_own on rack-1: its node is untrusted",
-        host_path.to_str().unwrap(),
-    ] {
+    let backup = first.revoada("backup now");
+    for text in ["6 volumes, 1 image and 1 pinned file", host_path.to_str().unwrap()] {
         assert!(backup.contains(text), "{backup}");
     }
     assert!(
@@ -74,6 +70,8 @@ async fn three_new_machines_restore_the_application_with_its_rows_and_its_image(
             .status
             .success()
     );
+    first.revoada("volume restore agents_own --node rack-1 --as of_rack");
+    assert_eq!(first.does(&BackupMachine::reading("of_rack", "starts")), "g");
     drop(old);
 
     let new = BackupMachines::new(3);
