@@ -7,6 +7,7 @@
 
 #![warn(clippy::unwrap_used)]
 
+mod deployed;
 mod digest;
 mod entry;
 mod error;
@@ -23,6 +24,10 @@ mod transfer;
 mod unpack;
 mod writer;
 
+pub use deployed::{
+    DEPLOY_LIST_FILE, DeployList, FolderIdentity, FolderSurvey, copy_folder, file_digest, give_deployed_files,
+    read_folder, stamp_folder, write_file_archive, write_folder_archive,
+};
 pub use entry::ArchiveSummary;
 pub use error::{ArchiveError, ArchiveFailure};
 pub use footprint::{FilesFootprint, footprint};
