@@ -53,6 +53,10 @@ pub(crate) const VOLUME_SIZES_WAIT_MAX: Duration = Duration::from_secs(5);
 pub(crate) const VOLUME_SIZES_NODES_MAX: usize = 32;
 /// The longest answer of a node with those.
 pub(crate) const VOLUME_SIZES_BYTES_MAX: usize = 1 << 20;
+/// The longest wait for a node to compare a volume with the files of deploys.
+pub(crate) const DEPLOYED_FILES_WAIT_MAX: Duration = Duration::from_secs(20);
+/// The largest answer to that.
+pub(crate) const DEPLOYED_FILES_BYTES_MAX: usize = 1 << 20;
 /// The longest wait of an import for the start of its archive.
 pub(crate) const UPLOAD_WAIT_MAX: Duration = Duration::from_secs(15);
 /// The longest standstill of the archive of a move or an import.

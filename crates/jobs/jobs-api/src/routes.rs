@@ -293,6 +293,7 @@ fn handler<'a>(
         (&Method::GET, ["revoada", "volumes"]) => Box::pin(volumes::list(call)),
         (&Method::GET, ["revoada", "volume", name]) => Box::pin(volumes::inspect(call, name)),
         (&Method::GET, ["revoada", "volume", name, "deletable"]) => Box::pin(volumes::check_deletion(call, name)),
+        (&Method::GET, ["revoada", "volume", name, "deployed"]) => Box::pin(volumes::deployed::files(call, name)),
         (&Method::GET, ["revoada", "volume", name, "export"]) => Box::pin(transfers::export(call, name)),
         (&Method::GET, ["revoada", "transfer", id]) => Box::pin(transfers::get(call, id)),
         (&Method::DELETE, ["revoada", "volume", name]) => Box::pin(volumes::delete(call, name)),

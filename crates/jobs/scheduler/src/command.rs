@@ -35,6 +35,8 @@ pub enum WorkCommand {
         enforce_prior_version: Option<u64>,
         /// The groups whose newer version may have migrated their data stay as they are, unless they have `auto_revert`.
         keeps_migrated: bool,
+        /// The volumes of relative mounts in which no service has changed anything, so none has migrated them.
+        untouched: std::collections::BTreeSet<String>,
         /// The user.
         author: String,
     },

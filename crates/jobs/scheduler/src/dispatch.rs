@@ -27,9 +27,10 @@ impl WorkState {
                 version,
                 enforce_prior_version,
                 keeps_migrated,
+                untouched,
                 author,
             } => {
-                return self.revert(&job, version, enforce_prior_version, keeps_migrated, author);
+                return self.revert(&job, version, enforce_prior_version, keeps_migrated, &untouched, author);
             }
             WorkCommand::SetStable { job, version, stable } => {
                 self.set_stable(&*self.version_for(&job, version)?, stable);

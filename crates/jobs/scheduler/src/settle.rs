@@ -81,6 +81,11 @@ impl WorkState {
     /// # Errors
     /// [`WorkRefused`] if the submission would be refused.
     pub fn plan(&self, job: JobDocument, now_ns: u64) -> Result<JobPlan, WorkRefused> {
+        self.with_planned(job, now_ns).map(|(_, plan)| plan)
+    }
+
+    /// Returns the state after a submission and its first pass, with the plan.
+    pub(crate) fn with_planned(&self, job: JobDocument, now_ns: u64) -> Result<(Self, JobPlan), WorkRefused> {
         let (mut trial, key) = (self.clone(), job.key());
         let registration = JobRegistration {
             job,
@@ -97,7 +102,7 @@ impl WorkState {
                 .or_default()
                 .insert(one.index, one.node);
         }
-        Ok(plan)
+        Ok((trial, plan))
     }
 
     pub(crate) fn at_next_index<T>(&mut self, now_ns: u64, change: impl FnOnce(&mut Self) -> T) -> T {

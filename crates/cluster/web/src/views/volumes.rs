@@ -93,7 +93,10 @@ fn row<'a>(visit: &PageVisit, volume: &'a VolumeSummary) -> VolumeRow<'a> {
     let origin = volume
         .image_folder
         .as_ref()
-        .map(|folder| format!("declared by an image for {folder}"));
+        .map(|folder| match revoada_scheduler::kept_copy_target(folder) {
+            Some(target) => format!("the changed copy of {target}"),
+            None => format!("declared by an image for {folder}"),
+        });
     let users = volume.users.iter().map(|user| UserLink {
         label: format!("{}/{}", user.job, user.group),
         href: match volume.persistent_volume {

@@ -44,6 +44,9 @@ impl<'a> AgentRoute<'a> {
             ["fs", "logs", id] => (Some(id), false, Get, JOB_LOGS, None),
             ["fs", "ls" | "stat" | "cat" | "readat" | "stream", id] => (Some(id), false, Get, JOB_FILES, None),
             ["allocation", id, "stats" | "checks"] => (Some(id), false, Get, JOBS, None),
+            // The digests of files are for those who may deploy.
+            ["allocation", id, "copies"] => (Some(id), false, Update, JOBS, None),
+            ["allocation", id, "keep-copies"] => (Some(id), true, Update, JOBS, Some("keep-copies")),
             ["allocation", id, "gc"] => (Some(id), false, Update, JOBS, Some("collect-garbage")),
             ["allocation", id, "restart"] => (Some(id), true, Update, JOBS, Some("restart")),
             ["allocation", id, "signal"] => (Some(id), true, Update, JOBS, Some("signal")),

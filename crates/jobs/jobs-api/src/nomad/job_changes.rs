@@ -70,11 +70,16 @@ pub(crate) async fn revert(call: &mut NomadCall, body: Body, id: &str) -> NomadA
     let version = fields.number("JobVersion")?.unwrap_or(0);
     // Nomad itself has no such field.
     let keeps_migrated = fields.flag("KeepMigrated")?;
+    let untouched = match keeps_migrated {
+        true => crate::volumes::deployed::untouched_volumes(call, &job).await,
+        false => Default::default(),
+    };
     let command = WorkCommand::Revert {
         job,
         version,
         enforce_prior_version: fields.number("EnforcePriorVersion")?,
         keeps_migrated,
+        untouched,
         author: call.author(),
     };
     let outcome = call.execute(command).await?;

@@ -217,9 +217,12 @@ pub(crate) async fn plan(call: &mut NomadCall, body: Body, path_id: &str) -> Nom
     warnings.extend(mirrors::check_job(call, &state, &job).await?);
     let (with_diff, now_ns, index) = (submitted.fields.flag("Diff")?, call.cluster().now_ns(), state.index());
     let host_paths = survey_for(call, &standing, &job).await;
+    // Nomad itself has no such field.
+    let new_volume = submitted.fields.text("NodeForVolume")?;
     let plan = move || -> Result<Value, NomadRefusal> {
         let state = state.with_host_paths(&job, host_paths.as_ref())?;
-        plan_of(&state, job, with_diff, now_ns)
+        let node = crate::volumes::deployed::planned_node(&state, &job, &new_volume, now_ns)?;
+        Ok(merged(plan_of(&state, job, with_diff, now_ns)?, node))
     };
     let plan = call.server.offload(Box::new(plan)).await?;
     let more = object! { Warnings: warnings_text(&warnings), Index: index };

@@ -2,6 +2,7 @@
 
 mod conversions;
 pub(crate) mod creation;
+pub(crate) mod deployed;
 mod mirror_questions;
 pub(crate) mod mirrors;
 pub(crate) mod transfers;

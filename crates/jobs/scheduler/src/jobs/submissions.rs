@@ -1,5 +1,6 @@
 //! The commands that make versions of a job: run, stop, revert and scale.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde_json::Value;
@@ -220,6 +221,7 @@ impl WorkState {
         check_size(&job)?;
         self.admit_mirrors(&job)?;
         self.admit_host_paths(&job, registration.host_paths.as_ref())?;
+        self.admit_deployed_volumes(&job)?;
         let binds_image_volumes =
             job.kind == JobType::Service && job.task_groups.iter().any(|group| keeps_image_volumes(&job, group));
         let is_changed = self.submit_if_changed(JobVersion {
@@ -336,6 +338,7 @@ impl WorkState {
         number: u64,
         prior: Option<u64>,
         keeps_migrated: bool,
+        untouched: &BTreeSet<String>,
         author: String,
     ) -> Result<WorkOutcome, WorkRefused> {
         let newest = self.newest_for(key)?.version;
@@ -348,7 +351,7 @@ impl WorkState {
                 "Current job has version {newest}; enforcing version {prior}"
             )));
         }
-        let FallbackVersion { version, kept_groups } = self.fallback(&target, keeps_migrated);
+        let FallbackVersion { version, kept_groups } = self.fallback(&target, keeps_migrated, untouched);
         let version = JobVersion { author, ..version };
         if keeps_migrated {
             self.submit_if_changed(version);

@@ -192,7 +192,8 @@ impl WorkState {
             ));
         }
         let of_image = self.volumes_in(&job.namespace).find(|volume| {
-            let is_own = volume.job == job.id && volume.image.as_ref().is_some_and(|owner| owner.group == *service);
+            let owner = volume.image.as_ref().filter(|owner| !owner.is_kept_copy());
+            let is_own = volume.job == job.id && owner.is_some_and(|owner| owner.group == *service);
             is_own && volume.status == VolumeStatus::Active && keeps_image_volumes(job, group)
         })?;
         Some(format!(

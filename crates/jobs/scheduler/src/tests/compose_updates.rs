@@ -75,6 +75,7 @@ impl SchedulerBench {
             version: 0,
             enforce_prior_version: None,
             keeps_migrated: true,
+            untouched: Default::default(),
             author: String::new(),
         };
         self.send(command).kept_groups

@@ -20,6 +20,7 @@ mod path_survey;
 mod pinned;
 mod pods;
 mod properties;
+mod relative_mounts;
 mod relocation;
 mod speed;
 mod transcripts;

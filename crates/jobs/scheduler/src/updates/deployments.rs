@@ -274,7 +274,7 @@ impl WorkState {
         let is_compose = self
             .newest_version(&job)
             .is_some_and(|newest| newest.job.is_from_compose());
-        let stable = stable.map(|stable| self.fallback(stable, is_compose));
+        let stable = stable.map(|stable| self.fallback(stable, is_compose, &Default::default()));
         let kept = stable.as_ref().map(|stable| stable.kept_groups.join(", "));
         let exception = kept
             .filter(|kept| !kept.is_empty())

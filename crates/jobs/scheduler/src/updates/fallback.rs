@@ -4,12 +4,14 @@
 //! version has run on its data stays, and only the others return. Rejected: returning all groups or none, which either endangers
 //! the database or leaves a broken web server running.
 
+use std::collections::BTreeSet;
+
 use serde_json::Value;
 
 use super::changes::needs_new_allocations;
 use crate::jobs::submissions::edited;
 use crate::volumes::commands::GroupMounts;
-use crate::volumes::data_claims::{has_started, volumes_of};
+use crate::volumes::data_claims::{NAMED_VOLUME, has_started, volumes_of};
 use crate::{Allocation, JobRecord, JobSpec, JobVersion, MetaEntry, TaskGroup, WorkState};
 
 /// An earlier version, with some groups of the newest one.
@@ -25,7 +27,13 @@ fn shares_data(one: &TaskGroup, other: &TaskGroup) -> bool {
 
 impl WorkState {
     /// Returns the version to submit in order to return to `target`. Without `keeps_migrated`, that is `target` itself.
-    pub(crate) fn fallback(&self, target: &JobVersion, keeps_migrated: bool) -> FallbackVersion {
+    /// The volumes in `untouched` hold nothing but the files of deploys, and keep no group from returning.
+    pub(crate) fn fallback(
+        &self,
+        target: &JobVersion,
+        keeps_migrated: bool,
+        untouched: &BTreeSet<String>,
+    ) -> FallbackVersion {
         let whole = || FallbackVersion {
             version: target.clone(),
             kept_groups: Vec::new(),
@@ -34,7 +42,9 @@ impl WorkState {
             return whole();
         };
         let groups = newest.job.task_groups.iter();
-        let kept: Vec<&TaskGroup> = groups.filter(|group| self.stays(&newest.job, group, target)).collect();
+        let kept: Vec<&TaskGroup> = groups
+            .filter(|group| self.stays(&newest.job, group, target, untouched))
+            .collect();
         if kept.is_empty() {
             return whole();
         }
@@ -83,9 +93,16 @@ impl WorkState {
     }
 
     /// Returns true if a group of the newest version must not return to `target`.
-    fn stays(&self, job: &JobSpec, group: &TaskGroup, target: &JobVersion) -> bool {
+    fn stays(&self, job: &JobSpec, group: &TaskGroup, target: &JobVersion, untouched: &BTreeSet<String>) -> bool {
         let (key, mounts) = (job.key(), GroupMounts::new(job, group));
-        let has_data = !volumes_of(group, 0).is_empty() || self.volumes_in(&key.namespace).any(|one| mounts.uses(one));
+        let is_data = |entry: &String| {
+            entry
+                .strip_prefix(NAMED_VOLUME)
+                .is_none_or(|name| !untouched.contains(name))
+        };
+        let mut recorded = self.volumes_in(&key.namespace);
+        let has_data = volumes_of(group, 0).iter().any(is_data)
+            || recorded.any(|one| mounts.uses(one) && !untouched.contains(&one.key.name));
         let mut earlier = target.job.task_groups.iter();
         let had_it = earlier.any(|old| old.name == group.name || shares_data(old, group));
         let created = self.get::<JobRecord>(&key).map_or(0, |record| record.indexes.create);

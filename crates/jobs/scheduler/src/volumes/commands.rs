@@ -11,7 +11,7 @@ use crate::placement::constraints::matches_pieces;
 use crate::{
     Allocation, DEFAULT_NAMESPACE, DataClaim, DataClaimKey, JobSpec, JobType, NamespacedName, TaskGroup,
     VolumeAdoption, VolumeCommand, VolumeKey, VolumeRecord, VolumeStatus, VolumeSummary, VolumeUser, WorkId, WorkNode,
-    WorkRefused, WorkState, engine_name_part, keeps_image_volumes,
+    WorkRefused, WorkState, engine_name_part,
 };
 
 /// Returns `NAME` or `NAME -n NAMESPACE`, for a command that a message suggests.
@@ -56,7 +56,7 @@ impl<'a> GroupMounts<'a> {
         let is_of_image = volume.image.as_ref().is_some_and(|owner| {
             is_own_job
                 && (&owner.group, owner.index) == (&self.group.name, index)
-                && keeps_image_volumes(self.job, self.group)
+                && owner.is_kept_by(self.job, self.group)
         });
         let names = |pattern: &String| {
             if !pattern.contains("${") {
@@ -229,7 +229,12 @@ impl WorkState {
                     .map(|node| node.status),
                 engine: volume.engine.clone(),
                 engine_name: volume.engine_name.clone(),
-                status: volume.status,
+                status: match volume.status {
+                    VolumeStatus::Active if users.is_empty() && self.is_copy_of_stored_job(volume) => {
+                        VolumeStatus::Released
+                    }
+                    status => status,
+                },
                 missing: volume.missing,
                 size_bytes: None,
                 users,

@@ -17,6 +17,7 @@ pub(crate) mod path_survey;
 pub(crate) mod placement;
 pub(crate) mod records;
 pub(crate) mod replaced;
+pub(crate) mod relative;
 pub(crate) mod reports;
 pub(crate) mod system_paths;
 pub(crate) mod transfer_records;

@@ -64,16 +64,19 @@ fn covers(group: &TaskGroup, folder: &str) -> bool {
 }
 
 impl WorkState {
-    /// Returns the volumes of its image that keep the instances of a group on their nodes.
+    /// Returns the volumes of its image, and the kept copies, that keep the instances of a group on their nodes.
     pub(crate) fn image_volumes_of(&self, job: &JobSpec, group: &TaskGroup) -> Vec<Arc<VolumeRecord>> {
         let binds = self
             .get::<JobRecord>(&job.key())
             .is_some_and(|record| record.binds_image_volumes);
-        if !binds || job.kind_of(group) == JobType::System || !crate::keeps_image_volumes(job, group) {
+        if !job.is_from_compose() || job.kind_of(group) == JobType::System {
             return Vec::new();
         }
         let own = self.volumes_in(&job.namespace).filter(is_active).filter(|volume| {
-            volume.job == job.id && volume.image.as_ref().is_some_and(|owner| owner.group == group.name)
+            volume.job == job.id
+                && volume.image.as_ref().is_some_and(|owner| {
+                    owner.group == group.name && (binds || owner.is_kept_copy()) && owner.is_kept_by(job, group)
+                })
         });
         own.cloned().collect()
     }
@@ -421,7 +424,8 @@ fn explained(state: &WorkState, mut pin: DataPin, entries: &BTreeSet<String>, kn
         (None, None) => format!("if a node's engine has the volume, run: revoada volume adopt {arguments} --to NODE; "),
         (Some(_), _) => String::new(),
     };
-    if volumes.iter().any(|volume| volume.image.is_some()) {
+    let mut owners = volumes.iter().filter_map(|volume| volume.image.as_ref());
+    if owners.any(|owner| !owner.is_kept_copy()) {
         advice +=
             "if it does not need the volumes of its image, give the service `x-revoada: { image_volumes: discard }`; ";
     }
