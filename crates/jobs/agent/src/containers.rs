@@ -11,10 +11,12 @@ mod connections;
 mod credentials;
 pub(crate) mod engine;
 mod environment;
+pub(crate) mod files_program;
 pub(crate) mod host_gateway;
 pub(crate) mod identity;
 pub(crate) mod images;
 pub(crate) mod interruption;
+pub(crate) mod kept_copies;
 mod leftovers;
 mod listeners;
 pub(crate) mod mounts;
@@ -26,6 +28,7 @@ mod private_images;
 mod pull_failure;
 pub(crate) mod pulled_images;
 mod pulls;
+pub(crate) mod root_access;
 mod sources;
 mod subpaths;
 #[cfg(test)]
@@ -53,6 +56,7 @@ use tokio::sync::OnceCell;
 use self::engine::{CHANGE_TIME, EngineCallError, EngineClient};
 use self::environment::EngineVariables;
 use self::images::PresentImage;
+use self::kept_copies::MountedCopies;
 use self::options::ContainerOptions;
 use self::pulled_images::ImageUses;
 use self::pulls::ImagePulls;
@@ -330,18 +334,24 @@ impl ContainerDrivers {
             }
         }
         place.take_turn().await;
-        Box::pin(volume_folders::prepare(
+        let mut for_user = Box::pin(volume_folders::prepare(
             &engine, task, &volumes, &mirrored, &mut flags, progress,
         ))
         .await?;
         let copies = bind_copies::BindCopies::parse(task).map_err(invalid)?;
         Box::pin(copies.write(task)).await?;
+        let MountedCopies { places, roots } = match &resources.volumes {
+            Some(provider) => Box::pin(kept_copies::mount(&engine, task, provider.as_ref(), progress)).await?,
+            None => MountedCopies::default(),
+        };
+        for_user.extend(roots);
         if engine.is_podman {
             Box::pin(podman::add_defaults(&engine, task, &image, &mut flags)).await?;
         }
         let (own_engine, own_task, image_id) = (Arc::clone(&engine), task.clone(), image.id.clone());
         let command = blocking(move || {
-            mounts::add_flags(&own_task, own_engine.is_podman, files, &volumes, &mut flags).map_err(invalid)?;
+            mounts::add_flags(&own_task, own_engine.is_podman, files, &volumes, &places, &mut flags)
+                .map_err(invalid)?;
             creation(&own_engine, &own_task, flags, variables, &image_id)
         })
         .await?;
@@ -352,6 +362,7 @@ impl ContainerDrivers {
         let id = created?;
         Box::pin(volume_folders::confirm_mirrored(&engine, &mirrored, &id)).await?;
         Box::pin(copies.give_to_user(&engine, task, &id, progress)).await?;
+        Box::pin(volume_folders::give_to_user(&engine, task, &id, &for_user)).await?;
         if engine.is_podman {
             Box::pin(podman::create_working_directory(&engine, task, &image, &id)).await?;
         }

@@ -137,6 +137,11 @@ pub(crate) trait VolumeProvider: Send + Sync {
         progress: TaskProgress<'_>,
     ) -> Result<String, TaskSetupError>;
 
+    /// Returns true if the cluster has the volume on this node already, and the task is to use it.
+    fn has_record(&self, _task: &TaskContext, _volume: &WantedVolume) -> bool {
+        false
+    }
+
     /// Returns the place of a mirrored volume by the engine's name for it; none for an ordinary volume.
     fn mirrored(&self, engine_name: &str) -> Option<MirroredPlace>;
 }

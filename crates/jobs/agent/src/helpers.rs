@@ -27,6 +27,8 @@ pub fn helper_main(arguments: &[OsString]) -> ExitCode {
         (Some("supervise"), [folder]) => supervisor::supervise_main(folder.as_ref()),
         (Some("guard"), [device]) => guard::guard_main(device.as_ref()),
         (Some("volume"), [mode, folder]) => crate::volume_program::main(mode, folder.as_ref()),
+        (Some("files"), [folder]) => containers::files_program::main(folder.as_ref(), None),
+        (Some("files"), [folder, order]) => containers::files_program::main(folder.as_ref(), Some(order.as_ref())),
         (Some("survey"), [mode, folder, since_ns, skipped @ ..]) => {
             crate::volume_program::survey_main(mode, folder.as_ref(), since_ns, skipped)
         }

@@ -4,6 +4,7 @@
 //! Rejected: a listener on each node for these, which would need the users' tokens on untrusted nodes.
 
 mod backup_paths;
+mod copies;
 mod exec;
 mod files;
 mod host_paths;
@@ -147,6 +148,11 @@ impl NodeAgent {
         }
         if request.uri().path() == "/v1/client/volume-data" {
             let answer = Box::pin(volume_data::answer(self.shared(), request)).await;
+            return answer.unwrap_or_else(ClientRefusal::into_answer);
+        }
+        if let Some((id, keeps)) = copies::parse(request.uri().path()) {
+            let query = ClientQuery::parse(request.uri().query().unwrap_or_default());
+            let answer = Box::pin(copies::answer(self.shared(), id, keeps, &query)).await;
             return answer.unwrap_or_else(ClientRefusal::into_answer);
         }
         if request.uri().path().starts_with("/v1/client/allocation/") && request.uri().path().ends_with("/run") {

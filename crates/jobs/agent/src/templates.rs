@@ -157,6 +157,13 @@ fn text_of(task: &TaskContext, template: &TaskTemplate, sources: &TemplateSource
     }
 }
 
+/// Returns the text of a template that reads no variable and no service.
+pub(crate) fn constant_text(task: &TaskContext, template: &TaskTemplate) -> Option<String> {
+    let nothing = NodeAssignment::default();
+    let sources = TemplateSources::new(task, &nothing);
+    text_of(task, template, &sources).ok()
+}
+
 fn parse<'a>(template: &TaskTemplate, source: &'a str) -> Result<GoTemplate<'a>, TemplateError> {
     let left = Some(template.left_delim.as_str()).filter(|left| !left.is_empty());
     let right = Some(template.right_delim.as_str()).filter(|right| !right.is_empty());

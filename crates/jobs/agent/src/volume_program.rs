@@ -12,8 +12,7 @@ use std::time::Duration;
 
 use revoada_volume_archive::{ArchiveFailure, FileChanges, FileTree};
 
-use crate::containers::engine::{EngineClient, inherited_environment};
-use crate::driver::CommandLine;
+pub(crate) use crate::containers::root_access::{VolumesInaccessible, launcher};
 
 /// Writes the frames of the volume's archive.
 pub(crate) const SEND: &str = "send";
@@ -36,33 +35,6 @@ pub(crate) const FINISH_RESTORE: &str = "finish-restore";
 pub(crate) const SYNC: &str = "sync";
 /// Adds up the sizes for at most that many nanoseconds, and writes the same.
 pub(crate) const MEASURE: &str = "measure";
-
-/// The node cannot reach the files of its engine's volumes.
-#[derive(Debug, thiserror::Error)]
-#[error("only root can access Docker's volumes, and this node runs as another user; run it as root, or use podman")]
-pub(crate) struct VolumesInaccessible;
-
-/// Returns the command that starts this program with root's access to the engine's volumes, or to plain folders.
-pub(crate) fn launcher(program: &Path, engine: Option<&EngineClient>) -> Result<CommandLine, VolumesInaccessible> {
-    let Some(engine) = engine else {
-        return Ok(CommandLine {
-            program: program.to_owned(),
-            env: inherited_environment(),
-            folder: Some("/".into()),
-            ..CommandLine::default()
-        });
-    };
-    if rustix::process::geteuid().is_root() {
-        Ok(CommandLine {
-            program: program.to_owned(),
-            ..engine.command(&[])
-        })
-    } else if engine.is_podman {
-        Ok(engine.command(&["unshare", &program.to_string_lossy()]))
-    } else {
-        Err(VolumesInaccessible)
-    }
-}
 
 pub(crate) fn survey_main(mode: &OsString, folder: &Path, since_ns: &OsString, skipped: &[OsString]) -> io::Result<()> {
     let skipped: Vec<PathBuf> = skipped.iter().map(PathBuf::from).collect();

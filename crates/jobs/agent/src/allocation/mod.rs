@@ -6,6 +6,7 @@
 
 mod admission;
 mod board;
+mod copies;
 mod events;
 mod health;
 mod hooks;

@@ -390,7 +390,10 @@ impl TaskRunner {
             let live = board.live_mut(&self.name);
             (live.running, live.template_env) = (Some(running.clone()), template_env.clone());
         });
-        Box::pin(self.keep_templates(&running)).await;
+        tokio::join!(
+            Box::pin(self.keep_templates(&running)),
+            Box::pin(self.follow_copies(&running.task))
+        );
     }
 
     /// Waits until the task has to stop or to restart, takes its services away, waits for the delays, and orders the

@@ -95,6 +95,9 @@ impl TaskRunner {
                 Ok(Some(run)) => self.interruption_of(run).await,
                 _ => None,
             };
+            if matches!(ended, Ok(Some(_))) {
+                Box::pin(self.keep_copies_after_exit()).await;
+            }
             self.of.change(&mut |board| match &ended {
                 Ok(None) => self.end_waiting(board),
                 Ok(Some(run)) => self.conclude(board, run, interruption),
@@ -111,6 +114,9 @@ impl TaskRunner {
             Some(run) => self.interruption_of(run).await,
             None => None,
         };
+        if found.is_some() {
+            Box::pin(self.keep_copies_after_exit()).await;
+        }
         self.of.change(&mut |board| {
             match &found {
                 Some(run) => self.conclude(board, run, interruption),

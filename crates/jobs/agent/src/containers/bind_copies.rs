@@ -46,7 +46,7 @@ fn inside_local(path: &Path) -> Option<PathBuf> {
     (is_plain && rest.file_name().is_some()).then(|| rest.components().collect())
 }
 
-fn open_local(task: &TaskContext) -> io::Result<ConfinedFolder> {
+pub(super) fn open_local(task: &TaskContext) -> io::Result<ConfinedFolder> {
     let allocation = ConfinedFolder::open(&task.of.folder)?;
     allocation.enter(task.spec.name.as_ref())?.enter(LOCAL.as_ref())
 }
@@ -182,7 +182,7 @@ fn give(local: &ConfinedFolder, paths: &BTreeSet<PathBuf>, user: Option<u32>) ->
 }
 
 /// Returns the id of a container's user; none if its image does not list the user's name.
-async fn user_of(engine: &EngineClient, container: &str) -> Result<Option<u32>, TaskSetupError> {
+pub(super) async fn user_of(engine: &EngineClient, container: &str) -> Result<Option<u32>, TaskSetupError> {
     let question = ["container", "inspect", "--format={{.Config.User}}", container];
     let answer = engine.ask(&question).await;
     let answer = answer.map_err(|error| error.during("find the container's user"))?;

@@ -401,12 +401,13 @@ fn resolve_beneath(task: &TaskContext, path: &Path, root: &Path, creates: bool, 
 }
 
 /// Adds the flags of a task's mounts, and creates missing sources. `files` are those of its shared network, and
-/// `volumes` has the engine's names of its volumes. It blocks.
+/// `volumes` has the engine's names of its volumes. `replaced` has the paths that take the place of relative sources. It blocks.
 pub(super) fn add_flags(
     task: &TaskContext,
     is_podman: bool,
     files: Vec<NetworkFile>,
     volumes: &BTreeMap<WantedVolume, String>,
+    replaced: &BTreeMap<PathBuf, PathBuf>,
     flags: &mut EngineFlags,
 ) -> Result<(), String> {
     for (volume, source) in volumes {
@@ -446,7 +447,10 @@ pub(super) fn add_flags(
             MountSource::Relative(path) => {
                 // SELinux lets containers use the files.
                 mount.options.push("z".to_owned());
-                resolve(task, path, mount.creates, &index.to_string())?
+                match replaced.get(path) {
+                    Some(place) => place.clone(),
+                    None => resolve(task, path, mount.creates, &index.to_string())?,
+                }
             }
             MountSource::Volume(Some(name)) => {
                 let provided = volumes.get(&WantedVolume::Named(name.clone()));

@@ -3,17 +3,33 @@
 use std::path::Path;
 
 use super::arguments::EngineFlags;
-use super::engine::EngineClient;
-use super::{invalid, mounts, unwritable};
+use super::engine::{CHANGE_TIME, EngineClient};
+use super::{images, invalid, mounts, unwritable};
 use crate::driver::{CommandLine, TaskSetupError};
 use crate::task::AllocationContext;
 
 /// Their empty image under Docker, which cannot run a folder.
-pub(crate) const EMPTY_IMAGE: &str = "localhost/revoada-network:1";
+const EMPTY_IMAGE: &str = "localhost/revoada-network:1";
 /// The first major version of Docker that keeps a container with `--rm` over its restart (moby/moby#46857).
 const DOCKER_KEEPS_REMOVABLE_FROM: u32 = 25;
 /// The places of the libraries that this program may need.
 const LIBRARIES: [&str; 6] = ["/usr", "/lib", "/lib64", "/etc/ld.so.cache", "/nix/store", "/gnu/store"];
+
+/// Gives Docker their image, unless it has it. An error says that `action` has failed.
+pub(crate) async fn provide_image(
+    engine: &EngineClient,
+    of: &AllocationContext,
+    action: &str,
+) -> Result<(), TaskSetupError> {
+    if !engine.is_podman && images::inspect(engine, EMPTY_IMAGE).await?.is_none() {
+        let archive = of.runtime.join("empty.tar");
+        tokio::fs::write(&archive, [0; 1_024]).await.map_err(unwritable)?;
+        let import = engine.command(&["import", &archive.to_string_lossy(), EMPTY_IMAGE]);
+        let imported = engine.call(&import, CHANGE_TIME).await;
+        imported.map_err(|error| error.during(action))?;
+    }
+    Ok(())
+}
 
 /// Returns the command that runs `revoada task ARGUMENTS` in a new container, which most engines delete when it exits. `root`
 /// names an empty folder for it among the agent's files about the allocation. It blocks.

@@ -1,52 +1,91 @@
 //! Writes the files of a job into a volume, without destroying what its users have written.
 //!
-//! A list in the volume has the digest of each file that a job has written. A file is replaced only while it has that digest.
-//! The list is in the volume so that it moves with it; a container that forges it can only lose its own files. Containers
-//! may change the volume at any moment, so each step opens one name and follows no link. Everything here blocks.
+//! The [`DeployList`] in the volume has the digest of each file that a job has written. A file is replaced or deleted only while
+//! it has that digest. Containers may change the volume at any moment, so each step opens one name and follows no link.
+//! Everything here blocks, and [`super::files_program`] runs what needs root's access.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, Read};
+use std::os::fd::AsRawFd as _;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Component, Path, PathBuf};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use parking_lot::Mutex;
-use rustix::fs::{self, AtFlags, Gid, Mode, Stat, Uid};
+use revoada_scheduler::{DEPLOYED_OPTION, DeployedFiles, SINGLE_FILE};
+use revoada_volume_archive::{DEPLOY_LIST_FILE, DeployList, file_digest, stamp_folder};
+use rustix::fs::{self, AtFlags, FileType, Gid, Mode, Stat, Uid};
 use rustix::io::Errno;
+use serde::{Deserialize, Serialize};
 
 use super::options::ContainerOptions;
-use crate::confined::ConfinedFolder;
+use crate::confined::{ConfinedFolder, kind_of};
 
-/// The list of written files, in the root of the volume.
-const LIST_FILE: &str = ".revoada-files";
 /// The name of a file until it is complete.
 const PARTIAL_FILE: &str = ".revoada-partial";
 /// The most bytes that are read of a file in a volume. No job is that large.
 const READ_BYTES_MAX: u64 = 2 << 20;
-/// The mode of new folders: the users of the containers are unknown, and may differ.
+/// The mode of new folders without one of their own: the users of the containers are unknown, and may differ.
 const FOLDER_MODE: Mode = Mode::from_raw_mode(0o777);
+/// The mode of new files without one of their own.
+const FILE_MODE: u32 = 0o644;
 
-/// Tasks that share a volume start at the same time. A lock on the volume itself could be held by a container.
-static FILLING: Mutex<()> = Mutex::new(());
+/// The numeric owner of a file.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+struct FileOwner {
+    uid: u32,
+    gid: u32,
+}
 
-/// A file or an empty folder of a job.
-#[derive(Debug, Clone, PartialEq)]
+impl FileOwner {
+    fn of(stat: &Stat) -> Self {
+        let (uid, gid) = (stat.st_uid, stat.st_gid);
+        Self { uid, gid }
+    }
+
+    fn of_folder(folder: &ConfinedFolder) -> io::Result<Self> {
+        Ok(Self::of(&fs::fstat(folder.descriptor())?))
+    }
+
+    /// Reads `UID:GID`. To chown(2), the largest id means "no change".
+    fn parse(text: &str) -> Option<Self> {
+        let id = |text: &str| text.parse::<u32>().ok().filter(|id| *id != u32::MAX);
+        let (uid, gid) = text.split_once(':')?;
+        Some(Self {
+            uid: id(uid)?,
+            gid: id(gid)?,
+        })
+    }
+
+    /// Gives it a new file. That stays as it is if the user namespace lacks these ids.
+    fn take(self, file: impl std::os::fd::AsFd) {
+        let _ = fs::fchown(file, Some(Uid::from_raw(self.uid)), Some(Gid::from_raw(self.gid)));
+    }
+}
+
+/// A file or a folder of a job.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 struct JobFile {
     /// Relative to the root of the volume.
     path: PathBuf,
     /// None for a folder.
     content: Option<Vec<u8>>,
-    mode: u32,
+    mode: Option<u32>,
+    /// By default, that of the folder in which it is created.
+    owner: Option<FileOwner>,
 }
 
-/// The options `subpath` and `files` of a mounted volume.
-#[derive(Debug, Clone, Default, PartialEq)]
+/// The options of a mounted volume that concern its files.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct VolumeContent {
-    /// The folder that is mounted; empty for the whole volume.
+    /// The folder or the file that is mounted; empty for the whole volume.
     pub subpath: PathBuf,
     files: Vec<JobFile>,
+    /// The files are all that the job has for this mount, so those of other versions are deleted.
+    pub is_deployed: bool,
+    /// The container's user gets the files of deploys.
+    pub is_for_user: bool,
 }
 
 impl VolumeContent {
@@ -64,111 +103,383 @@ impl VolumeContent {
         let subpath = beneath(options.text("subpath")?)?;
         let mut files = Vec::new();
         for file in options.blocks("files")? {
-            let path = beneath(Some(file.text("path")?.ok_or("each of a volume's files needs a path")?))?;
+            let (path, is_folder) = (beneath(file.text("path")?)?, file.flag("folder")?);
             let content = BASE64.decode(file.text("base64")?.unwrap_or_default());
             let content = content.map_err(|_| format!("the content of {path:?} is not in base64"))?;
+            let owner = match file.text("owner")? {
+                Some(text) => Some(FileOwner::parse(&text).ok_or_else(|| format!("{text:?} is not UID:GID"))?),
+                None => None,
+            };
+            let allowed_bits = if is_folder { 0o3777 } else { 0o777 };
             files.push(JobFile {
                 path: subpath.join(path).components().collect(),
-                content: (!file.flag("folder")?).then_some(content),
-                mode: file.number("mode")?.map_or(0o644, |mode| (mode & 0o777) as u32),
+                content: (!is_folder).then_some(content),
+                mode: file.number("mode")?.map(|mode| (mode & allowed_bits) as u32),
+                owner,
             });
         }
-        Ok(Self { subpath, files })
+        Ok(Self {
+            subpath,
+            files,
+            is_deployed: options.flag(DEPLOYED_OPTION)?,
+            is_for_user: options.flag("chown")?,
+        })
+    }
+
+    pub fn add_file(&mut self, path: &Path, content: Vec<u8>, mode: Option<u32>) {
+        self.files.push(JobFile {
+            path: path.to_owned(),
+            content: Some(content),
+            mode,
+            owner: None,
+        });
+    }
+
+    /// Turns the files of a private copy into those of the volume in which it is kept.
+    pub fn of_copy(mut self) -> Self {
+        if self.is_single_file() {
+            self.subpath = SINGLE_FILE.into();
+            self.files.truncate(1);
+            self.files[0].path = SINGLE_FILE.into();
+        }
+        self.is_deployed = true;
+        self
     }
 
     /// Returns true if the engine can mount the volume without any help.
     pub fn is_empty(&self) -> bool {
-        self.files.is_empty() && !self.has_subpath()
+        !self.has_files() && !self.has_subpath() && !self.is_for_user
+    }
+
+    pub fn has_files(&self) -> bool {
+        !self.files.is_empty()
     }
 
     pub fn has_subpath(&self) -> bool {
         !self.subpath.as_os_str().is_empty()
     }
 
-    /// Creates the mounted folder in the volume at `root`, and writes the files.
-    pub fn fill(&self, root: &Path) -> io::Result<FilledVolume> {
-        let _alone = FILLING.lock();
+    /// Returns true if the mount is a file of the job, and no folder.
+    pub fn is_single_file(&self) -> bool {
+        let first = self.files.first();
+        first.is_some_and(|file| file.content.is_some() && file.path == self.subpath)
+    }
+
+    /// Returns the digests of its files, by their paths.
+    pub fn digests(&self) -> BTreeMap<String, String> {
+        let digest = |file: &JobFile| Some((key_of(&file.path), file_digest(file.content.as_ref()?)));
+        self.files.iter().filter_map(digest).collect()
+    }
+
+    /// Opens the mounted folder in the volume at `root`, and creates it if it is missing.
+    pub fn open_mounted(&self, root: &Path) -> io::Result<ConfinedFolder> {
+        open_to_all_if_empty(root)?;
+        open_folder(&ConfinedFolder::open(root)?, &self.subpath, true)
+    }
+
+    /// Writes the files of the version of a job with this time into the volume at `root`. Returns those in whose place the
+    /// volume has something else, or which were deleted there.
+    pub fn fill(&self, root: &Path, submit_ns: u64) -> io::Result<Vec<PathBuf>> {
         let volume = ConfinedFolder::open(root)?;
-        if std::fs::read_dir(root)?.next().is_none() {
-            // The engine gives only an empty volume to the container's user.
-            fs::chmod(root, FOLDER_MODE)?;
+        let list = read_list(&volume).unwrap_or_default();
+        // A replica that restarts during an update must not undo it.
+        let is_current = list.sent.is_none() && list.submit_ns <= Some(submit_ns);
+        let kept = match is_current {
+            true => self.write_all(&volume, open_to_all_if_empty(root)?, list, submit_ns)?,
+            false => Vec::new(),
+        };
+        if self.is_single_file() && kind_of(&volume.place(&self.subpath)?.stat()?) != FileType::RegularFile {
+            return Err(io::Error::other(format!("{:?} is not a regular file", self.subpath)));
         }
-        let mounted = open_folder(&volume, &self.subpath, true)?;
-        let listed = read(&volume, LIST_FILE.as_ref()).ok();
-        let before: WrittenFiles = listed
-            .and_then(|list| serde_json::from_slice(&list).ok())
-            .unwrap_or_default();
-        let (mut written, mut kept) = (before.clone(), Vec::<PathBuf>::new());
-        for file in self.files.iter().filter(|file| file.path != Path::new(LIST_FILE)) {
+        Ok(kept)
+    }
+
+    fn write_all(
+        &self,
+        volume: &ConfinedFolder,
+        is_new: bool,
+        mut list: DeployList,
+        submit_ns: u64,
+    ) -> io::Result<Vec<PathBuf>> {
+        let (before, mut kept) = (list.clone(), Vec::<PathBuf>::new());
+        if self.is_deployed {
+            list.submit_ns = Some(submit_ns);
+            self.delete_others(volume, &mut list)?;
+        }
+        let is_list = |file: &JobFile| file.path == Path::new(DEPLOY_LIST_FILE);
+        for file in self.files.iter().filter(|file| !is_list(file)) {
             // The journal of another copy of a database would corrupt the one that is kept.
             if kept.iter().any(|other| is_journal_of(&file.path, other)) {
                 kept.push(file.path.clone());
                 continue;
             }
-            match file.write(&volume, &mut written) {
+            let written = match &file.content {
+                Some(content) => file.write(content, volume, &mut list, self.is_deployed),
+                None => file.make_folder(volume, is_new).map(|()| true),
+            };
+            match written {
                 Ok(true) => {}
                 Err(error) if !is_in_the_way(&error) => return Err(error),
                 Ok(false) | Err(_) => kept.push(file.path.clone()),
             }
         }
-        if written != before {
-            let list = serde_json::to_vec(&written)?;
-            let owner = fs::fstat(volume.descriptor())?;
-            put(&volume, LIST_FILE.as_ref(), &list, 0o644, &owner, true)?;
+        if self.is_single_file() {
+            // The user has chosen the service's file over this one, and is asked again only about another one.
+            list.written.extend(self.digests());
         }
-        Ok(FilledVolume { mounted, kept })
+        if list != before {
+            write_list(volume, &list)?;
+        }
+        Ok(kept)
+    }
+
+    /// Deletes the files that other versions have written into the mounted folder and nobody has changed, and forgets the rest.
+    fn delete_others(&self, volume: &ConfinedFolder, list: &mut DeployList) -> io::Result<()> {
+        let own = self.digests();
+        let is_other = |path: &&String| Path::new(path).starts_with(&self.subpath) && !own.contains_key(*path);
+        let mut others: Vec<String> = list.written.keys().filter(is_other).cloned().collect();
+        if others.is_empty() {
+            return Ok(());
+        }
+        let before = list.clone();
+        for path in &others {
+            list.written.remove(path);
+            list.found.remove(path);
+        }
+        // A file that is listed and missing would count as deleted by the service.
+        write_list(volume, list)?;
+        others.retain(|path| is_deletable(volume, &before, path));
+        for path in others.iter().map(Path::new) {
+            let (folder, name) = open_parent(volume, path)?;
+            folder.place(name.as_ref())?.remove()?;
+            let is_unused = |above: &&Path| self.files.iter().all(|file| !file.path.starts_with(above));
+            for above in path.ancestors().skip(1).take_while(is_unused) {
+                // A folder that is not empty stays.
+                if let Ok((outer, name)) = open_parent(volume, above) {
+                    let _ = fs::unlinkat(outer.descriptor(), name, AtFlags::REMOVEDIR);
+                }
+            }
+        }
+        Ok(())
     }
 }
 
-/// The result of [`VolumeContent::fill`].
-pub(super) struct FilledVolume {
-    /// The folder at the subpath.
-    pub mounted: ConfinedFolder,
-    /// The job's files in whose place the volume has something else, or which were deleted there.
-    pub kept: Vec<PathBuf>,
+fn key_of(path: &Path) -> String {
+    path.to_string_lossy().into_owned()
 }
 
-/// The digests of files, by their paths in the volume.
-type WrittenFiles = BTreeMap<PathBuf, String>;
+/// Returns true if a volume is empty. The engine gives only such a volume to the container's user, so it is opened to all.
+fn open_to_all_if_empty(root: &Path) -> io::Result<bool> {
+    let is_empty = std::fs::read_dir(root)?.next().is_none();
+    if is_empty {
+        fs::chmod(root, FOLDER_MODE)?;
+    }
+    Ok(is_empty)
+}
 
-fn digest(content: &[u8]) -> String {
-    blake3::hash(content).to_hex().to_string()
+fn read_list(volume: &ConfinedFolder) -> Option<DeployList> {
+    serde_json::from_slice(&read(volume, DEPLOY_LIST_FILE.as_ref()).ok()?).ok()
+}
+
+fn write_list(volume: &ConfinedFolder, list: &DeployList) -> io::Result<()> {
+    let (json, owner) = (serde_json::to_vec(list)?, FileOwner::of_folder(volume)?);
+    put(
+        volume,
+        DEPLOY_LIST_FILE.as_ref(),
+        &mut json.as_slice(),
+        FILE_MODE,
+        owner,
+        true,
+    )
+}
+
+fn open_parent<'a>(volume: &ConfinedFolder, path: &'a Path) -> io::Result<(ConfinedFolder, &'a OsStr)> {
+    let (parent, name) = path.parent().zip(path.file_name()).ok_or(io::ErrorKind::InvalidInput)?;
+    Ok((open_folder(volume, parent, false)?, name))
+}
+
+fn present_digest(volume: &ConfinedFolder, path: &str) -> Option<String> {
+    let (folder, name) = open_parent(volume, path.as_ref()).ok()?;
+    Some(file_digest(&read(&folder, name).ok()?))
+}
+
+/// Returns true for a listed file that a job has added, and that nobody has changed.
+fn is_deletable(volume: &ConfinedFolder, list: &DeployList, path: &str) -> bool {
+    !list.found.contains(path)
+        && present_digest(volume, path).as_ref() == list.written.get(path)
+        && open_parent(volume, path.as_ref()).is_ok_and(|(folder, name)| !has_journal(&folder, name))
+}
+
+fn compare(folder: &ConfinedFolder, list: DeployList) -> DeployedFiles {
+    let (mut files, root) = (DeployedFiles::default(), path_of(folder));
+    if let Some(sent) = list.sent {
+        files.is_touched = !stamp_folder(&root, sent.files).is_ok_and(|found| found.identity.stamp == sent.stamp);
+        (files.sent_stamp, files.sent_digest) = (sent.stamp, sent.digest);
+        return files;
+    }
+    for path in list.written.keys() {
+        if let Some(digest) = present_digest(folder, path) {
+            files.present.insert(path.clone(), digest);
+        }
+        if is_deletable(folder, &list, path) {
+            files.deletable.insert(path.clone());
+        }
+    }
+    let listed = list.written.len() as u64;
+    files.is_touched = files.present != list.written
+        || !list.found.is_empty()
+        || !stamp_folder(&root, listed).is_ok_and(|found| found.identity.files == listed);
+    files.written = list.written;
+    files
+}
+
+/// Returns a path that leads to exactly this folder while it is open.
+fn path_of(folder: &ConfinedFolder) -> PathBuf {
+    format!("/proc/self/fd/{}", folder.descriptor().as_raw_fd()).into()
+}
+
+/// Compares the volume at `root` with its list.
+pub(super) fn examine(root: &Path) -> io::Result<DeployedFiles> {
+    let volume = ConfinedFolder::open(root)?;
+    Ok(compare(&volume, read_list(&volume).unwrap_or_default()))
+}
+
+/// Gives the first user who is to write a volume the files that belonged to the owner of their folder, or a volume that nobody
+/// has used. A second one would take them away from the first.
+pub(super) fn give_to(root: &Path, user: u32) -> io::Result<()> {
+    let volume = ConfinedFolder::open(root)?;
+    let give =
+        |list: &DeployList| revoada_volume_archive::give_deployed_files(root, list, user).map_err(io::Error::other);
+    match read_list(&volume) {
+        Some(list) if list.user.is_none() => {
+            give(&list)?;
+            let user = Some(user);
+            write_list(&volume, &DeployList { user, ..list })
+        }
+        // It gets no list: `initdb` accepts only an empty folder.
+        None if FileOwner::of_folder(&volume)?.uid == 0 && std::fs::read_dir(root)?.next().is_none() => {
+            give(&DeployList::default())
+        }
+        _ => Ok(()),
+    }
+}
+
+/// The private copy of a relative mount, in the folder `local` of a task.
+#[derive(Serialize, Deserialize)]
+pub(super) struct CopyToSave {
+    /// The folder of the allocation.
+    pub allocation: PathBuf,
+    pub task: String,
+    /// Its name in `local`.
+    pub name: String,
+    pub is_single_file: bool,
+    /// The digests of the files with which it began, by their paths in its volume.
+    pub written: BTreeMap<String, String>,
+}
+
+impl CopyToSave {
+    fn open_local(&self) -> io::Result<ConfinedFolder> {
+        let task = ConfinedFolder::open(&self.allocation)?.enter(self.task.as_ref())?;
+        task.enter("local".as_ref())
+    }
+
+    fn list(&self) -> DeployList {
+        DeployList {
+            written: self.written.clone(),
+            ..DeployList::default()
+        }
+    }
+
+    /// Returns true unless it is as it began, or does not exist. One that the task has made unreadable counts as changed.
+    pub fn is_changed(&self) -> bool {
+        let differs = self.open_local().and_then(|local| match self.is_single_file {
+            true => Ok(Some(&file_digest(&read(&local, self.name.as_ref())?)) != self.written.get(SINGLE_FILE)),
+            false => Ok(compare(&local.enter(self.name.as_ref())?, self.list()).is_touched),
+        });
+        differs.unwrap_or_else(|error| error.kind() == io::ErrorKind::PermissionDenied)
+    }
+
+    /// Returns its digest, and the time of its last change in seconds since 1970.
+    pub fn identify(&self) -> io::Result<(String, i64)> {
+        let local = self.open_local()?;
+        if self.is_single_file {
+            let file = local.place(self.name.as_ref())?.read()?;
+            let modified_s = std::os::unix::fs::MetadataExt::mtime(&file.metadata()?);
+            let digest = blake3::Hasher::new().update_reader(file)?.finalize();
+            return Ok((digest.to_hex().to_string(), modified_s));
+        }
+        let folder = local.enter(self.name.as_ref())?;
+        let found = revoada_volume_archive::read_folder(&path_of(&folder), &drop).map_err(io::Error::other)?;
+        Ok((found.identity.digest, found.modified_s))
+    }
+
+    /// Replaces the files of the volume at `root`, which no container uses, by it.
+    pub fn save(&self, root: &Path) -> io::Result<()> {
+        let (local, volume) = (self.open_local()?, ConfinedFolder::open(root)?);
+        if self.is_single_file {
+            let mut file = local.place(self.name.as_ref())?.read()?;
+            let stat = fs::fstat(&file)?;
+            let (mode, owner) = (stat.st_mode & 0o777, FileOwner::of(&stat));
+            put(&volume, SINGLE_FILE.as_ref(), &mut file, mode, owner, true)?;
+        } else {
+            let folder = local.enter(self.name.as_ref())?;
+            revoada_volume_archive::copy_folder(&path_of(&folder), root).map_err(io::Error::other)?;
+        }
+        write_list(&volume, &self.list())
+    }
 }
 
 impl JobFile {
-    /// Returns false if the volume keeps another content.
-    fn write(&self, volume: &ConfinedFolder, written: &mut WrittenFiles) -> io::Result<bool> {
-        let (Some(content), Some(parent), Some(name)) = (&self.content, self.path.parent(), self.path.file_name())
-        else {
-            return open_folder(volume, &self.path, true).map(|_| true);
+    /// Creates a folder. One that exists keeps its mode and its owner, except for the root of a new volume.
+    fn make_folder(&self, volume: &ConfinedFolder, is_new_volume: bool) -> io::Result<()> {
+        let is_new = is_new_volume || open_folder(volume, &self.path, false).is_err();
+        let folder = open_folder(volume, &self.path, true)?;
+        if let Some(owner) = self.owner.filter(|_| is_new) {
+            owner.take(folder.descriptor());
+        }
+        if let Some(mode) = self.mode.filter(|_| is_new) {
+            fs::fchmod(folder.descriptor(), Mode::from_raw_mode(mode))?;
+        }
+        Ok(())
+    }
+
+    /// Returns false if the volume keeps another content. With `notes_found`, the list gets a file that no job has added.
+    fn write(
+        &self,
+        mut content: &[u8],
+        volume: &ConfinedFolder,
+        list: &mut DeployList,
+        notes_found: bool,
+    ) -> io::Result<bool> {
+        let (Some(parent), Some(name)) = (self.path.parent(), self.path.file_name()) else {
+            return Ok(false);
         };
-        let (last, wanted) = (written.get(&self.path), digest(content));
+        let (key, wanted) = (key_of(&self.path), file_digest(content));
+        let last = list.written.get(&key).cloned();
         let folder = open_folder(volume, parent, last.is_none())?;
-        let mode = self.mode;
-        match read(&folder, name).map(|found| digest(&found)) {
+        let mode = self.mode.unwrap_or(FILE_MODE);
+        match read(&folder, name).map(|found| file_digest(&found)) {
             // A database with a journal has changed, even if its own file has not.
             Ok(found) if found != wanted && has_journal(&folder, name) => return Ok(false),
-            Ok(found) if found == wanted || Some(&found) == last => {
+            Ok(found) if found == wanted || Some(&found) == last.as_ref() => {
                 let old = folder.place(name.as_ref())?.stat()?;
                 let keeps_mode = old.st_mode & 0o100 == mode & 0o100;
                 if found != wanted || (!keeps_mode && last.is_some()) {
-                    put(
-                        &folder,
-                        name,
-                        content,
-                        if keeps_mode { old.st_mode & 0o777 } else { mode },
-                        &old,
-                        true,
-                    )?;
+                    let mode = if keeps_mode { old.st_mode & 0o777 } else { mode };
+                    put(&folder, name, &mut content, mode, FileOwner::of(&old), true)?;
+                }
+                if notes_found && last.is_none() {
+                    list.found.insert(key.clone());
                 }
             }
             Ok(_) => return Ok(false),
             Err(error) if error.kind() == io::ErrorKind::NotFound && last.is_none() => {
-                put(&folder, name, content, mode, &fs::fstat(folder.descriptor())?, false)?;
+                let owner = self.owner.unwrap_or(FileOwner::of_folder(&folder)?);
+                put(&folder, name, &mut content, mode, owner, false)?;
             }
             Err(error) => return Err(error),
         }
-        written.insert(self.path.clone(), wanted);
+        list.written.insert(key, wanted);
         Ok(true)
     }
 }
@@ -211,7 +522,7 @@ fn open_folder(volume: &ConfinedFolder, path: &Path, creates: bool) -> io::Resul
             };
         let inner = folder.enter(name)?;
         if is_new {
-            give(inner.descriptor(), &fs::fstat(folder.descriptor())?);
+            FileOwner::of_folder(&folder)?.take(inner.descriptor());
             fs::fchmod(inner.descriptor(), FOLDER_MODE)?;
             fs::fsync(folder.descriptor())?;
         }
@@ -230,25 +541,20 @@ fn read(folder: &ConfinedFolder, name: &OsStr) -> io::Result<Vec<u8>> {
     Ok(content)
 }
 
-/// Gives a new file the owner of another one. A node without root cannot, and keeps it.
-fn give(file: impl std::os::fd::AsFd, like: &Stat) {
-    let _ = fs::fchown(file, Some(Uid::from_raw(like.st_uid)), Some(Gid::from_raw(like.st_gid)));
-}
-
 /// Writes a file durably and at once. Unless it `replaces`, it fails if something has taken the name meanwhile.
 fn put(
     folder: &ConfinedFolder,
     name: &OsStr,
-    content: &[u8],
+    content: &mut dyn Read,
     mode: u32,
-    owner: &Stat,
+    owner: FileOwner,
     replaces: bool,
 ) -> io::Result<()> {
     let (partial, inside) = (folder.place(PARTIAL_FILE.as_ref())?, folder.descriptor());
-    let write = || -> io::Result<()> {
+    let mut write = || -> io::Result<()> {
         let mut file = partial.create()?;
-        file.write_all(content)?;
-        give(&file, owner);
+        io::copy(&mut *content, &mut file)?;
+        owner.take(&file);
         fs::fchmod(&file, Mode::from_raw_mode(mode))?;
         file.sync_all()?;
         if replaces {
@@ -277,7 +583,7 @@ mod tests {
     }
 
     fn fill(root: &Path, subpath: &str, files: &[(&str, &str)]) -> Vec<String> {
-        let kept = content(subpath, files).unwrap().fill(root).unwrap().kept;
+        let kept = content(subpath, files).unwrap().fill(root, 0).unwrap();
         kept.iter().map(|path| path.display().to_string()).collect()
     }
 
@@ -308,6 +614,85 @@ mod tests {
         let found = found.map(|path| read_to_string(at(path)).unwrap_or_default());
         assert_eq!(found, ["2", "theirs", "", "1", "theirs", "2", ""]);
         assert_eq!(at("a/same").metadata().unwrap().permissions().mode() & 0o777, 0o600);
+    }
+
+    /// Fills a volume as the version `submit_ns` of a Compose service does.
+    fn deploy(root: &Path, submit_ns: u64, files: &[(&str, &str)]) {
+        let mut content = content("", files).unwrap();
+        content.is_deployed = true;
+        content.fill(root, submit_ns).unwrap();
+    }
+
+    #[test]
+    fn a_version_deletes_only_files_that_another_has_added_and_nobody_has_changed() {
+        let volume = tempfile::tempdir().unwrap();
+        let (root, at) = (volume.path(), |path: &str| volume.path().join(path));
+        deploy(root, 1, &[("first", "1")]);
+        assert!(!examine(root).unwrap().is_touched);
+        write(at("found"), "2").unwrap();
+        assert!(examine(root).unwrap().is_touched);
+        deploy(
+            root,
+            2,
+            &["first", "found", "changed", "new/added"].map(|path| (path, "2")),
+        );
+        write(at("changed"), "theirs").unwrap();
+        assert_eq!(Vec::from_iter(examine(root).unwrap().deletable), ["first", "new/added"]);
+
+        let state =
+            || ["first", "found", "changed", "new/added"].map(|path| read_to_string(at(path)).unwrap_or_default());
+        deploy(root, 1, &[("first", "1")]);
+        assert_eq!(state(), ["2", "2", "theirs", "2"], "an old replica restarts");
+        deploy(root, 3, &[("first", "1")]);
+        assert_eq!(state(), ["1", "2", "theirs", ""], "a rollback");
+        assert!(!at("new").exists());
+    }
+
+    #[test]
+    fn folders_get_their_modes_only_when_they_are_created() {
+        let volume = tempfile::tempdir().unwrap();
+        let files =
+            json!([{"path": "", "folder": true, "mode": 0o750}, {"path": "tmp", "folder": true, "mode": 0o1777}]);
+        let options = json!({"files": files});
+        let content = VolumeContent::parse(ContainerOptions(options.as_object().unwrap())).unwrap();
+        let modes =
+            || ["", "tmp"].map(|path| volume.path().join(path).metadata().unwrap().permissions().mode() & 0o7777);
+        content.fill(volume.path(), 0).unwrap();
+        assert_eq!(modes(), [0o750, 0o1777]);
+        std::fs::set_permissions(volume.path(), std::fs::Permissions::from_mode(0o700)).unwrap();
+        content.fill(volume.path(), 0).unwrap();
+        assert_eq!(modes(), [0o700, 0o1777]);
+    }
+
+    #[test]
+    fn a_changed_copy_is_saved_and_then_wins_over_the_file_of_the_job() {
+        let (allocation, volume) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let file = allocation.path().join("t/local/mount-0");
+        std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+        let of_job = |text: &str| content("", &[("", text)]).unwrap().of_copy();
+        let copy = CopyToSave {
+            allocation: allocation.path().to_owned(),
+            task: "t".to_owned(),
+            name: "mount-0".to_owned(),
+            is_single_file: true,
+            written: of_job("1").digests(),
+        };
+        write(&file, "1").unwrap();
+        assert!(!copy.is_changed());
+        write(&file, "theirs").unwrap();
+        assert!(copy.is_changed());
+        copy.save(volume.path()).unwrap();
+        assert_eq!(of_job("2").fill(volume.path(), 0).unwrap(), [Path::new(SINGLE_FILE)]);
+        let found = examine(volume.path()).unwrap();
+        assert_eq!(found.present[SINGLE_FILE], file_digest(b"theirs"));
+        assert_eq!(found.written, of_job("2").digests());
+
+        remove_file(&file).unwrap();
+        symlink(volume.path().join(SINGLE_FILE), &file).unwrap();
+        assert!(
+            !copy.is_changed() && copy.save(volume.path()).is_err(),
+            "no link is followed"
+        );
     }
 
     #[test]
@@ -355,7 +740,7 @@ mod tests {
         assert_eq!(read_to_string(outside.join("file")).unwrap(), "1");
         assert!(!outside.join("new").exists() && !root.join("real/new").exists());
         for subpath in ["out", "near", "out/deeper"] {
-            assert!(content(subpath, &[]).unwrap().fill(&root).is_err(), "{subpath}");
+            assert!(content(subpath, &[]).unwrap().open_mounted(&root).is_err(), "{subpath}");
         }
     }
 

@@ -38,8 +38,9 @@ use crate::containers::arguments::{self, EngineFlags};
 use crate::containers::engine::{CHANGE_TIME, EngineClient, QUESTION_TIME};
 use crate::containers::interruption::lost_network_file;
 use crate::containers::options::ContainerOptions;
-use crate::containers::own_program::{self, EMPTY_IMAGE};
-use crate::containers::{self, ContainerDrivers, blocking, identity, images, invalid, podman, recoverable, unwritable};
+use crate::containers::{
+    self, ContainerDrivers, blocking, identity, invalid, own_program, podman, recoverable, unwritable,
+};
 use crate::driver::{CommandLine, GroupNetwork, NetworkFile, TaskSetupError};
 use crate::hooks::{AllocationHook, HookError, HookedAllocation};
 use crate::settings::AgentSettings;
@@ -223,15 +224,7 @@ impl SharedNetwork {
         drop(tokio::fs::remove_file(task.of.runtime.join(task_files::RESOLVER_FILE)).await);
         let (own_engine, own_task) = (Arc::clone(engine), task.clone());
         let command = blocking(move || holder_command(&own_engine, &own_task)).await?;
-        if !engine.is_podman && images::inspect(engine, EMPTY_IMAGE).await?.is_none() {
-            let archive = task.of.runtime.join("empty.tar");
-            tokio::fs::write(&archive, [0; 1_024]).await.map_err(unwritable)?;
-            let import = engine.command(&["import", &archive.to_string_lossy(), EMPTY_IMAGE]);
-            engine
-                .call(&import, CHANGE_TIME)
-                .await
-                .map_err(|error| error.during(failed))?;
-        }
+        own_program::provide_image(engine, &task.of, failed).await?;
         let name = identity::holder_name(&task.of);
         containers::create(engine, &command, &name, &task.of.allocation.ports, failed).await?;
         let describe = || async {

@@ -29,9 +29,11 @@ use super::request::{ClientAnswer, ClientQuery, ClientRefusal, JSON, typed_answe
 use crate::allocation::AgentShared;
 use crate::backup::messages::VolumeRestoreOrder;
 use crate::containers::engine::EngineClient;
+use crate::containers::files_program;
 use crate::driver::CommandLine;
 use crate::subprocess::{OutputPipe, SessionLeader};
 use crate::volume_program::{FOOTPRINT, IMPORT, RECEIVE, SEND, SEND_CHANGING};
+use crate::volumes::KEEP_ROOT;
 use crate::{NodeAgent, backup};
 
 /// The size of one read from the program.
@@ -73,6 +75,7 @@ pub(super) async fn answer(agent: &AgentShared, request: Request) -> ClientAnswe
             volume.wait_until_unused().await?;
             volume.send(SEND).await
         }
+        (&Method::GET, "deployed-files") => volume.deployed_files().await,
         (&Method::GET, "confirm") => volume.folder().await.map(|_| Default::default()),
         (&Method::GET, "measure") => {
             let footprint = volume.measure().await?;
@@ -217,9 +220,8 @@ impl EngineVolume<'_> {
 
     async fn create(&self) -> Result<(), ClientRefusal> {
         self.launcher()?;
-        // Without this option, podman changes the owner and the mode of the volume's root at its first mount.
         let is_podman = self.engine.as_ref().is_some_and(|engine| engine.is_podman);
-        let options: &[&str] = if is_podman { &["--opt=o=uid=0"] } else { &[] };
+        let options: &[&str] = if is_podman { KEEP_ROOT } else { &[] };
         self.agent.volumes.create(self.name, options).await.map_err(failed)
     }
 
@@ -229,6 +231,14 @@ impl EngineVolume<'_> {
             .arguments
             .extend(["task", "volume", mode, &folder].map(str::to_owned));
         VolumeProgram::start(&command, input).map_err(failed)
+    }
+
+    async fn deployed_files(&self) -> ClientAnswer {
+        let engine = self.engine.as_deref();
+        let engine = engine.ok_or_else(|| ClientRefusal::invalid("this node runs no Compose services"))?;
+        let files = files_program::examine(engine, self.launcher()?, &self.folder().await?).await;
+        let json = serde_json::to_vec(&files.map_err(failed)?).map_err(failed)?;
+        Ok(typed_answer(JSON, json.into()))
     }
 
     async fn wait_until_unused(&self) -> Result<(), ClientRefusal> {

@@ -22,13 +22,14 @@ use async_trait::async_trait;
 use revoada_core::text::shell_word;
 use revoada_scheduler::{
     ImageFolder, MountedVolume, VolumeRecord, VolumeSource, VolumeStatus, engine_volume_name, engine_volume_prefix,
-    uncovered_image_volumes,
+    kept_copy_target, uncovered_image_volumes,
 };
 use revoada_system::durable_file::{self, FileReaders};
 
 pub(crate) use self::existing::ExistingVolumes;
 pub(crate) use self::store::NodeVolumes;
 use crate::containers::engine::{CHANGE_TIME, EngineCallError, EngineClient};
+use crate::containers::volume_folders::has_deployed_files;
 use crate::containers::{blocking, identity, run_apart, unwritable};
 use crate::driver::{MirroredPlace, TaskProgress, TaskSetupError, VolumeProvider, WantedVolume};
 use crate::hooks::{AllocationHook, HookError, HookedAllocation};
@@ -39,6 +40,9 @@ use crate::task::TaskContext;
 const RECORD_FILE: &str = "volume-prefix";
 /// The interval at which a task that waits for a volume asks the engine again.
 const WAIT_INTERVAL: Duration = Duration::from_secs(3);
+
+/// Without this option, podman changes the owner and the mode of a new volume's root at its first mount.
+pub(crate) const KEEP_ROOT: &[&str] = &["--opt=o=uid=0"];
 
 /// The hook of volumes.
 #[derive(Clone)]
@@ -75,7 +79,9 @@ impl VolumeProvider for VolumeHook {
             WantedVolume::Named(name) if self.0.mirrors.is_mirrored(task, name) => {
                 return self.0.mirrors.provide(task, name, progress).await;
             }
-            WantedVolume::OfImage(folder) if task.of.group.meta.mirrors.is_some() => {
+            WantedVolume::OfImage(folder)
+                if task.of.group.meta.mirrors.is_some() && kept_copy_target(folder).is_none() =>
+            {
                 return Err(TaskSetupError {
                     message: uncovered_image_volumes(&of.group, std::slice::from_ref(folder)),
                     is_recoverable: false,
@@ -83,10 +89,7 @@ impl VolumeProvider for VolumeHook {
             }
             WantedVolume::Named(name) => (VolumeSource::Named(name.clone()), name.clone()),
             WantedVolume::OfImage(folder) => {
-                let image = ImageFolder {
-                    task: task.spec.name.clone(),
-                    folder: folder.trim_end_matches('/').to_owned(),
-                };
+                let image = image_folder(task, folder);
                 let name = image.name_for_engine(of, of.job_create_index);
                 (VolumeSource::Image(image), name)
             }
@@ -121,7 +124,10 @@ impl VolumeProvider for VolumeHook {
             progress(format!("Waiting for the volume {}: {obstacle}", record.key.name));
             drop(tokio::time::timeout(WAIT_INTERVAL, assignment.changed()).await);
         };
-        self.0.create(&engine_name, &[]).await?;
+        let keeps_root = engine.is_podman && has_deployed_files(task, &name);
+        self.0
+            .create(&engine_name, if keeps_root { KEEP_ROOT } else { &[] })
+            .await?;
         let mounted = MountedVolume {
             allocation: of.id,
             source,
@@ -132,8 +138,25 @@ impl VolumeProvider for VolumeHook {
         Ok(engine_name)
     }
 
+    fn has_record(&self, task: &TaskContext, volume: &WantedVolume) -> bool {
+        let source = match volume {
+            WantedVolume::Named(name) => VolumeSource::Named(name.clone()),
+            WantedVolume::OfImage(folder) => VolumeSource::Image(image_folder(task, folder)),
+        };
+        let assignment = Arc::clone(&self.0.assignment.borrow());
+        let mut records = assignment.volumes.iter();
+        records.any(|one| one.status != VolumeStatus::Deleting && source.is_recorded_as(&task.of.allocation, one))
+    }
+
     fn mirrored(&self, engine_name: &str) -> Option<MirroredPlace> {
         self.0.mirrors.place_of(engine_name)
+    }
+}
+
+fn image_folder(task: &TaskContext, folder: &str) -> ImageFolder {
+    ImageFolder {
+        task: task.spec.name.clone(),
+        folder: folder.trim_end_matches('/').to_owned(),
     }
 }
 
