@@ -63,7 +63,7 @@ pub async fn run(context: &CommandContext, arguments: &ImportArguments) -> Resul
 }
 
 /// Begins an import with `request`, sends the archive, and returns when the volume has it. Errors call the input `path`.
-pub(super) async fn send_archive(
+pub async fn send_archive(
     context: &CommandContext,
     request: &NomadRequest,
     input: Box<dyn Read + Send>,
