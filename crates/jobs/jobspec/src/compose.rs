@@ -26,6 +26,7 @@ mod networks;
 mod paths;
 mod ports;
 mod project;
+mod relative;
 mod routes;
 mod scheduling;
 pub mod secrets;
@@ -46,9 +47,13 @@ use serde_json::Value;
 
 use crate::InvalidJob;
 pub use build::{BuildSettings, ComposeBuild, take_builds};
-use copies::BinaryFiles;
 use fields::{ComposeField, ComposeReport};
 pub use files::{ComposeEntry, ComposeFiles, ComposeFolder};
+use mounts::WrittenFolders;
+pub use relative::{
+    DeployedPaths, JobMount, RelativeFile, RelativeFolder, RelativeMounts, keep_stored_files, mirror_size,
+    set_mirror_size, stream_folder,
+};
 pub use project::group_name;
 pub use source::{ComposeSource, is_compose_file};
 pub use volumes::DeclaredVolume;
@@ -88,6 +93,8 @@ pub struct ComposeCluster {
 pub struct ComposeJob {
     /// The job in Nomad's JSON, for [`crate::admit_job`].
     pub job: Value,
+    /// Its relative mounts that services write. The caller imports the folders that are streamed.
+    pub relative: RelativeMounts,
     /// The items of the variables from which its tasks read their secrets, by path. The caller fills in those of
     /// [external secrets](secrets).
     pub secrets: BTreeMap<String, StringMap>,
@@ -156,16 +163,16 @@ pub fn load_compose(input: ComposeInput<'_>) -> Result<ComposeModel, InvalidJob>
 /// # Errors
 /// Lists everything that is not valid or not supported, each with its path in the file.
 pub fn translate_compose(input: ComposeInput<'_>, model: &ComposeModel) -> Result<ComposeJob, InvalidJob> {
-    let translate = |binary_files| -> Result<ComposeJob, InvalidJob> {
+    let translate = |folders| -> Result<ComposeJob, InvalidJob> {
         let report = ComposeReport::default();
-        let translated = project::translate(input, model, binary_files, &report);
+        let translated = project::translate(input, model, folders, &report);
         Ok(ComposeJob {
             warnings: [model.warnings.clone(), report.finish()?].concat(),
             ..translated
         })
     };
-    // Earlier versions left these files out, so a project that is too large with them still has to run.
-    translate(BinaryFiles::Copied).or_else(|invalid| translate(BinaryFiles::TooLarge).map_err(|_| invalid))
+    // Folders that are volumes may have taken the room of files that can only travel in the job.
+    translate(WrittenFolders::InJob).or_else(|invalid| translate(WrittenFolders::Streamed).map_err(|_| invalid))
 }
 
 /// Returns the id of the job of a project, even if the rest of its files is not valid.

@@ -223,7 +223,10 @@ fn is_harmless_mount(mount: &Map<String, Value>) -> bool {
             "type" | "source" | "target" | "readonly" => true,
             "tmpfs_options" => has_only(value, &|key, _| matches!(key, "size" | "mode")),
             "volume_options" => has_only(value, &|key, _| {
-                matches!(key, "no_copy" | "labels" | "subpath" | "files")
+                matches!(
+                    key,
+                    "no_copy" | "labels" | "subpath" | "files" | "chown" | revoada_scheduler::DEPLOYED_OPTION
+                )
             }),
             "bind_options" => has_only(value, &|key, value| {
                 matches!(key, "files" | "chown") || key == "propagation" && (value == "private" || value == "rprivate")

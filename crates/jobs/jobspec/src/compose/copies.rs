@@ -7,22 +7,12 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde_json::{Map, Value, json};
 
-use super::fields::ComposeField;
 use super::files::ComposeEntry;
-use super::limits::SHIPPED_BYTES_MAX;
 use super::literal;
 use super::modes::is_private;
 
 /// The mode with which a node creates the folders above a template.
 const FOLDER_MODE: u32 = 0o755;
-
-/// The fate of files that are not UTF-8 text.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum BinaryFiles {
-    Copied,
-    /// They are left out, because the job has no room for them.
-    TooLarge,
-}
 
 /// A file or a folder on its way into a job.
 #[derive(Clone, Copy)]
@@ -38,9 +28,6 @@ pub struct ShippedEntry<'a> {
 pub struct BindCopy<'a> {
     /// Its path in the task's folder.
     place: &'a str,
-    binary_files: BinaryFiles,
-    /// The entry of `volumes`.
-    item: &'a ComposeField<'a>,
     pub templates: Vec<Value>,
     files: Vec<Value>,
     /// Only its owner can read some part of it.
@@ -48,35 +35,29 @@ pub struct BindCopy<'a> {
 }
 
 impl<'a> BindCopy<'a> {
-    pub const fn new(place: &'a str, binary_files: BinaryFiles, item: &'a ComposeField<'a>) -> Self {
+    pub const fn new(place: &'a str) -> Self {
         Self {
             place,
-            binary_files,
-            item,
             templates: Vec::new(),
             files: Vec::new(),
             is_private: false,
         }
     }
 
-    /// Adds a file or a folder. Returns false if it is left out.
-    pub fn add(&mut self, entry: ShippedEntry<'_>) -> bool {
-        let ShippedEntry { source, below, found } = entry;
+    /// Adds a file or a folder.
+    pub fn add(&mut self, entry: ShippedEntry<'_>) {
+        let ShippedEntry { below, found, .. } = entry;
         let path = literal(below.trim_start_matches('/'));
         match found {
-            ComposeEntry::Missing => false,
+            ComposeEntry::Missing => {}
             ComposeEntry::Folder { names, mode } => {
                 self.is_private |= mode & 0o005 != 0o005;
                 if names.is_empty() || *mode != FOLDER_MODE {
                     self.files.push(json!({"path": path, "folder": true, "mode": mode}));
                 }
-                true
             }
             ComposeEntry::File { bytes, mode } => {
                 let text = std::str::from_utf8(bytes).ok();
-                if text.is_none() && !self.takes_binary(source) {
-                    return false;
-                }
                 self.is_private |= is_private(*mode);
                 let mode = mode | 0o400;
                 match text {
@@ -86,19 +67,8 @@ impl<'a> BindCopy<'a> {
                     }
                     None => (self.files).push(json!({"path": path, "base64": BASE64.encode(bytes), "mode": mode})),
                 }
-                true
             }
         }
-    }
-
-    fn takes_binary(&self, source: &str) -> bool {
-        if self.binary_files == BinaryFiles::TooLarge {
-            self.item.warn(format!(
-                "{source} is not copied: the job has no room for the files that are not text (it can include {} KiB)",
-                SHIPPED_BYTES_MAX >> 10
-            ));
-        }
-        self.binary_files == BinaryFiles::Copied
     }
 
     pub fn has_files(&self) -> bool {

@@ -60,6 +60,8 @@ pub fn volume_of_path(project: &str, owner: &str, path: &str) -> String {
 pub struct FolderVolume {
     /// The name of the volume.
     pub name: String,
+    /// The path of the folder that the volume stands for.
+    pub root: String,
     /// The folder inside the volume; empty for all of it.
     pub subpath: String,
     /// An earlier `apply` has made the volume.
@@ -100,11 +102,21 @@ impl<'a> RelativeFolders<'a> {
     fn volume_at(&self, root: &str, subpath: String) -> FolderVolume {
         let name = volume_of_path(self.project, "", root);
         let exists = self.cluster.volumes.contains(&name);
-        FolderVolume { name, subpath, exists }
+        FolderVolume {
+            name,
+            root: root.to_owned(),
+            subpath,
+            exists,
+        }
     }
 
-    /// Returns the volume of a mounted folder; none if the service gets a copy of it.
-    pub fn volume_of(&self, source: &str, is_empty: bool) -> Option<FolderVolume> {
+    /// Returns true if a mounted folder overlaps with another mount, and one of them writes.
+    pub fn is_shared(&self, source: &str) -> bool {
+        self.shared_root(&RelativePath::new(source)).is_some()
+    }
+
+    /// Returns the volume of a mounted folder; none if the service gets a copy of it, which it cannot if it `needs_volume`.
+    pub fn volume_of(&self, source: &str, needs_volume: bool) -> Option<FolderVolume> {
         // A volume may be named after a spelling such as `./a/../b`.
         let (path, own) = (RelativePath::new(source), self.volume_at(source, String::new()));
         let shared_root = self.shared_root(&path);
@@ -113,7 +125,7 @@ impl<'a> RelativeFolders<'a> {
         }
         let inside = |root: RelativePath| self.volume_at(&root.to_string(), root.way_to(&path).unwrap_or_default());
         let existing = path.ancestors().map(inside).find(|volume| volume.exists);
-        existing.or_else(|| shared_root.or_else(|| is_empty.then(|| path.clone())).map(inside))
+        existing.or_else(|| shared_root.or_else(|| needs_volume.then(|| path.clone())).map(inside))
     }
 
     /// Returns a warning if a folder does not get the files that Docker Compose would share with it.

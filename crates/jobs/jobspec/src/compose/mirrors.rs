@@ -33,6 +33,13 @@ impl ProjectMirrors {
         }
     }
 
+    /// Mirrors a volume that the file does not declare. Returns false if it is mirrored already.
+    pub fn add(&mut self, name: &str, options: MirrorOptions) -> bool {
+        let is_new = !self.0.contains_key(name);
+        self.0.entry(name.to_owned()).or_insert(options);
+        is_new
+    }
+
     /// Names those that a group mounts in its metadata.
     pub fn add_to(&self, group: &mut Value) {
         let mounts = items(&group["Tasks"])

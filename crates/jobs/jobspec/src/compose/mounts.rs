@@ -1,25 +1,25 @@
 //! The volumes, bind mounts, configs and secrets of services.
 //!
 //! An absolute path is one of the node, and needs host access. A relative path is one of the caller's machine, so its files
-//! travel in the job: as templates without actions for a private copy, or as the first content of a volume. Making it
+//! travel: as templates without actions for a private copy, or as the [content of a volume](super::relative). Making it
 //! absolute, as Docker Compose does, would mount an empty folder on every other machine.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD as BASE64;
-use revoada_scheduler::StringMap;
 use revoada_scheduler::limits::VARIABLE_BYTES_MAX;
+use revoada_scheduler::{COPY_SOURCE, DEPLOYED_OPTION, StringMap};
 use serde_json::{Value, json};
 
-use super::copies::{BinaryFiles, BindCopy, ShippedEntry, literal_template, template};
+use super::copies::{BindCopy, ShippedEntry, literal_template, template};
 use super::fields::{ComposeField, ComposeSection};
 use super::files::{ComposeEntry, read_file, warn_of_project_path};
 use super::folders::{FolderVolume, RelativeFolders, volume_of_path};
 use super::limits::{DEPTH_MAX, SHIPPED_BYTES_MAX, SHIPPED_FILES_MAX};
 use super::mirrors::ProjectMirrors;
-use super::modes::{is_private, mode, readable_by_all};
+use super::modes::mode;
+use super::project::group_name;
+use super::relative::{FolderFiles, RelativeFile, RelativeMounts};
 use super::secrets::{external_item, secret_template};
 use super::volumes::volume_name;
 use super::{ComposeInput, literal};
@@ -29,6 +29,21 @@ const PLACEHOLDERS: [&str; 3] = [".gitkeep", ".gitignore", ".keep"];
 
 const NOT_TEXT: &str = "a job can include only UTF-8 text";
 
+const CHANGING: &str = "changed while it was read: stop the program that writes to it, and try again";
+const KEPT_FILES: &str =
+    "; its files replace only those that nobody has changed there, and `revoada job status` names the others";
+const FREE_TO_MOVE: &str = "; `:ro` keeps a service free to move";
+const BOUND: &str = "; `:ro` keeps a service free to move, if the files fit into the job";
+
+/// The way of the files of relative folders that are volumes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum WrittenFolders {
+    /// Those that fit travel in the job.
+    InJob,
+    /// All are streamed, which leaves the job's room to other files.
+    Streamed,
+}
+
 /// The definitions that the services of a project share.
 pub struct ProjectStorage<'a> {
     input: ComposeInput<'a>,
@@ -37,11 +52,12 @@ pub struct ProjectStorage<'a> {
     /// The name of each declared volume.
     volumes: BTreeMap<&'a str, String>,
     /// Those of them that are mirrored.
-    pub mirrors: ProjectMirrors,
+    mirrors: ProjectMirrors,
     folders: RelativeFolders<'a>,
     configs: ComposeField<'a>,
     secrets: ComposeField<'a>,
-    binary_files: BinaryFiles,
+    written_folders: WrittenFolders,
+    relative: RelativeMounts,
     shipped_bytes: usize,
     shipped_files: usize,
 }
@@ -52,7 +68,7 @@ impl<'a> ProjectStorage<'a> {
         input: ComposeInput<'a>,
         project: &'a str,
         variables: &'a StringMap,
-        binary_files: BinaryFiles,
+        written_folders: WrittenFolders,
         top: &ComposeSection<'a>,
     ) -> Self {
         let (mut volumes, mut mirrors) = (BTreeMap::new(), ProjectMirrors::default());
@@ -70,7 +86,8 @@ impl<'a> ProjectStorage<'a> {
             folders: RelativeFolders::new(project, input.cluster),
             configs: top.get("configs"),
             secrets: top.get("secrets"),
-            binary_files,
+            written_folders,
+            relative: RelativeMounts::default(),
             shipped_bytes: 0,
             shipped_files: 0,
         }
@@ -111,18 +128,18 @@ impl<'a> ProjectStorage<'a> {
         mounts
     }
 
-    /// Passes each file and each folder at or below `source` to `take`, which returns false if it leaves that out of the job.
+    /// Passes each file and each folder at or below `source` to `take`.
     fn ship(
         &mut self,
         source: &str,
         below: &str,
         found: &ComposeEntry,
-        take: &mut dyn FnMut(ShippedEntry<'_>) -> bool,
+        take: &mut dyn FnMut(ShippedEntry<'_>),
     ) -> Result<(), String> {
-        let is_taken = take(ShippedEntry { source, below, found });
+        take(ShippedEntry { source, below, found });
         match found {
-            ComposeEntry::File { bytes, .. } if is_taken => self.spend(bytes.len()),
-            ComposeEntry::Missing | ComposeEntry::File { .. } => Ok(()),
+            ComposeEntry::File { bytes, .. } => self.spend(bytes.len()),
+            ComposeEntry::Missing => Ok(()),
             ComposeEntry::Folder { .. } if below.matches('/').count() >= DEPTH_MAX => {
                 Err(format!("{source} is more than {DEPTH_MAX} folders deep"))
             }
@@ -139,35 +156,37 @@ impl<'a> ProjectStorage<'a> {
         }
     }
 
-    /// Returns the volume option `files` with the content of a folder. After an error, nothing counts against the limits.
-    fn files_of(&mut self, item: &ComposeField<'_>, source: &str, found: &ComposeEntry) -> Result<Vec<Value>, String> {
-        let (mut files, spent) = (Vec::new(), (self.shipped_bytes, self.shipped_files));
-        let mut private = None;
-        let shipped = self.ship(source, "", found, &mut |entry| {
-            let path = literal(entry.below.trim_start_matches('/'));
-            match entry.found {
-                ComposeEntry::File { bytes, mode } => {
-                    if is_private(*mode) {
-                        private.get_or_insert_with(|| entry.source.to_owned());
-                    }
-                    files.push(json!({"path": path, "base64": BASE64.encode(bytes), "mode": readable_by_all(*mode)}));
-                }
-                ComposeEntry::Folder { names, .. } if names.is_empty() => {
-                    files.push(json!({"path": path, "folder": true}));
-                }
-                _ => {}
-            }
-            true
-        });
-        if shipped.is_err() {
-            (self.shipped_bytes, self.shipped_files) = spent;
-        } else if let Some(private) = private {
-            item.warn(format!(
-                "the mode of {private} becomes readable by all, because services with different users may share its \
-                 volume; mount the file by itself to keep its mode"
-            ));
+    /// Reads a folder for the volume option `files`. `is_global` says that no import could fill all volumes of its service.
+    /// Returns the reason if it has to be streamed, and then nothing counts against the limits.
+    fn files_of(&mut self, source: &str, volume: &FolderVolume, is_global: bool) -> Result<FolderFiles<'a>, String> {
+        if self.written_folders == WrittenFolders::Streamed && !is_global {
+            return Err("the job has no room for its files".to_owned());
         }
-        shipped.map(|()| files)
+        let (reader, spent) = (self.input.files, (self.shipped_bytes, self.shipped_files));
+        let (is_shared, is_whole) = (self.folders.is_shared(source), volume.subpath.is_empty());
+        let read = |storage: &mut Self| -> Result<FolderFiles<'a>, String> {
+            (storage.shipped_bytes, storage.shipped_files) = spent;
+            let mut files = FolderFiles::new(reader.folder(), is_shared, is_whole);
+            let found = reader.read(source, true);
+            let found = found.map_err(|error| format!("cannot put {source} into the job: {error}"))?;
+            storage.ship(source, "", &found, &mut |entry| files.add(entry))?;
+            Ok(files)
+        };
+        let files = match (read(self), read(self)) {
+            (Ok(files), _) if files.has_database && !is_global => Err("it holds a database".to_owned()),
+            (Ok(files), Ok(again)) if files == again => return Ok(files),
+            (Ok(_), _) => Err(CHANGING.to_owned()),
+            (Err(why), _) => Err(why),
+        };
+        (self.shipped_bytes, self.shipped_files) = spent;
+        files
+    }
+
+    /// Completes the job of the project, and returns the relative mounts that its services write.
+    pub fn finish(mut self, job: &mut Value) -> RelativeMounts {
+        self.relative.project = self.input.files.folder().to_owned();
+        self.relative.finish(job, &mut self.mirrors, self.input.cluster);
+        self.relative
     }
 
     fn spend(&mut self, bytes: usize) -> Result<(), String> {
@@ -335,6 +354,8 @@ pub struct ServiceMounts {
     binds: Vec<String>,
     templates: Vec<Value>,
     secrets: StringMap,
+    /// The service runs on every node.
+    is_global: bool,
 }
 
 impl ServiceMounts {
@@ -346,7 +367,10 @@ impl ServiceMounts {
         name: &str,
         secrets_path: &str,
     ) -> Self {
-        let mut all = Self::default();
+        let mut all = Self {
+            is_global: service.field.value["deploy"]["mode"] == "global",
+            ..Self::default()
+        };
         for ListedMount { item, entry } in volumes {
             all.add_mount(storage, name, item, entry)
                 .unwrap_or_else(|why| item.refuse(why));
@@ -426,7 +450,7 @@ impl ServiceMounts {
                 self.mounts.push(mount);
             }
             "bind" if source.is_empty() => return Err("a bind mount needs a source".to_owned()),
-            "bind" if entry.is_relative() => self.add_relative(storage, item, entry)?,
+            "bind" if entry.is_relative() => self.add_relative(storage, service, item, entry)?,
             "bind" if entry.must_exist => self.mounts.push(existing_node_bind(storage, item, entry)?),
             "bind" => self.binds.push(node_bind(storage, entry)?),
             other => return Err(format!("the type {other:?} is not supported")),
@@ -437,6 +461,7 @@ impl ServiceMounts {
     fn add_relative(
         &mut self,
         storage: &mut ProjectStorage<'_>,
+        service: &str,
         item: &ComposeField<'_>,
         entry: &MountEntry<'_>,
     ) -> Result<(), String> {
@@ -446,84 +471,117 @@ impl ServiceMounts {
             read_only,
             ..
         } = *entry;
-        let found = storage.input.files.read(source, true);
-        let found = found.map_err(|error| format!("cannot put {source} into the job: {error}"))?;
-        let is_empty = match &found {
-            ComposeEntry::Missing => true,
-            ComposeEntry::Folder { names, .. } => names.iter().all(|name| PLACEHOLDERS.contains(&name.as_str())),
-            ComposeEntry::File { .. } => false,
-        };
-        if !matches!(found, ComposeEntry::File { .. }) {
-            let volume = storage.folders.volume_of(source, is_empty);
-            if entry.must_exist && found == ComposeEntry::Missing && !volume.as_ref().is_some_and(|one| one.exists) {
+        let (found, path) = (
+            storage.input.files.read(source, true),
+            storage.input.files.folder().join(source),
+        );
+        let is_missing = matches!(found, Ok(ComposeEntry::Missing));
+        // A folder that this user cannot read may be in its volume already.
+        if is_missing || path.is_dir() {
+            let is_placeholder = |name: &String| PLACEHOLDERS.contains(&name.as_str());
+            let is_empty = is_missing
+                || matches!(&found, Ok(ComposeEntry::Folder { names, .. }) if names.iter().all(is_placeholder));
+            let volume = storage.folders.volume_of(source, is_empty || !read_only);
+            if entry.must_exist && is_missing && !volume.as_ref().is_some_and(|one| one.exists) {
                 return Err(format!("{source} does not exist, and create_host_path is false"));
             }
             if let Some(warning) = storage.folders.separation(source, volume.as_ref()) {
                 item.warn(warning);
             }
             if let Some(volume) = volume {
-                return self.add_folder_volume(storage, item, entry, &volume, (!is_empty).then_some(found));
+                return self.add_folder_volume(storage, item, entry, &volume, is_empty);
             }
         }
-        if !read_only {
-            item.warn(format!(
-                "the service gets a copy of {source}, and loses its changes to it when it is updated or moved; add :ro, \
-                 or use a named volume"
-            ));
-        }
-        let place = format!("local/mount-{}", self.mounts.len());
-        let mut copy = BindCopy::new(&place, storage.binary_files, item);
-        storage.ship(source, "", &found, &mut |entry| copy.add(entry))?;
+        let advice = match read_only || path.is_dir() {
+            true => "",
+            false => "; a file that a service writes may be larger if you mount its folder",
+        };
+        let found = found.map_err(|error| format!("cannot put {source} into the job: {error}{advice}"))?;
+        let place = format!("{COPY_SOURCE}{}", self.mounts.len());
+        let mut copy = BindCopy::new(&place);
+        let shipped = storage.ship(source, "", &found, &mut |entry| copy.add(entry));
+        shipped.map_err(|why| format!("{why}{advice}"))?;
         if !copy.has_files() {
             return Err(format!(
                 "{source} has no file that can be copied: use a named volume, or an absolute path on the nodes"
             ));
+        }
+        if let (ComposeEntry::File { bytes, mode }, false) = (found, read_only) {
+            storage.relative.files.push(RelativeFile {
+                source: source.to_owned(),
+                path,
+                task: group_name(service),
+                target: literal(target),
+                content: bytes,
+                mode: mode | 0o400,
+            });
         }
         self.mounts.push(copy.mount(target, read_only));
         self.templates.extend(copy.templates);
         Ok(())
     }
 
-    /// Mounts the volume of a relative folder. `content` is the folder, unless it is missing or empty.
+    /// Mounts the volume of a relative folder.
     fn add_folder_volume(
         &mut self,
         storage: &mut ProjectStorage<'_>,
         item: &ComposeField<'_>,
         entry: &MountEntry<'_>,
         volume: &FolderVolume,
-        content: Option<ComposeEntry>,
+        is_empty: bool,
     ) -> Result<(), String> {
         let (source, name) = (entry.source, &volume.name);
-        let mut options = serde_json::Map::new();
+        let mut options = json!({DEPLOYED_OPTION: true});
         let mut place = format!("the named volume {name} on the node");
         if !volume.subpath.is_empty() {
-            options.insert("subpath".to_owned(), literal(&volume.subpath).into());
+            options["subpath"] = literal(&volume.subpath).into();
             place = format!("the folder {} of {place}", volume.subpath);
         }
-        item.warn(match content {
-            None => format!("{source} is missing or empty, so it becomes {place}"),
-            Some(found) => match storage.files_of(item, source, &found) {
-                Ok(files) => {
-                    options.insert("files".to_owned(), files.into());
-                    if volume.exists {
-                        format!(
-                            "{source} stays {place}; its files replace only those that nobody has changed there, and \
-                             `revoada job status` names the others"
-                        )
-                    } else {
-                        format!("{source} is shared and written, so it becomes {place}, which starts with its files")
-                    }
-                }
-                Err(why) if volume.exists => format!("{source} stays {place}, and none of its files is copied: {why}"),
-                Err(why) => return Err(why),
-            },
-        });
-        let mut mount =
-            json!({"type": "volume", "source": name, "target": literal(entry.target), "readonly": entry.read_only});
-        if !options.is_empty() {
-            mount["volume_options"] = json!([options]);
+        if !entry.read_only {
+            options["chown"] = true.into();
         }
-        self.mounts.push(mount);
+        let content = (!is_empty).then(|| storage.files_of(source, volume, self.is_global));
+        let is_streamed = matches!(content, Some(Err(_)));
+        let (start, rest) = match content {
+            None => (format!("{source} is missing or empty, so it becomes {place}"), ""),
+            Some(Err(why)) if why == CHANGING => return Err(format!("{source} {why}")),
+            Some(Err(why)) if self.is_global && !volume.exists => {
+                return Err(format!(
+                    "the files of a global service have to travel in the job: {why}"
+                ));
+            }
+            Some(Err(_)) if volume.exists => (format!("{source} stays {place}, which gets its files only once"), ""),
+            Some(Err(_)) => (
+                format!("{source} becomes {place}, which gets its files only once"),
+                BOUND,
+            ),
+            Some(Ok(read)) => {
+                if let Some(opened) = read.opened {
+                    item.warn(format!(
+                        "the mode of {opened} becomes readable by all, because services with different users may share its \
+                         volume; mount the file by itself to keep its mode"
+                    ));
+                }
+                options["files"] = read.files.into();
+                match volume.exists {
+                    true => (format!("{source} stays {place}"), KEPT_FILES),
+                    false => (
+                        format!("{source} becomes {place}, which starts with its files"),
+                        FREE_TO_MOVE,
+                    ),
+                }
+            }
+        };
+        item.warn(start + rest);
+        let folder = storage.relative.folders.entry(name.clone()).or_default();
+        (folder.source, folder.path) = (volume.root.clone(), storage.input.files.folder().join(&volume.root));
+        folder.is_written |= !entry.read_only;
+        folder.has_content |= !is_empty;
+        folder.is_streamed |= is_streamed;
+        self.mounts.push(json!({
+            "type": "volume", "source": name, "target": literal(entry.target), "readonly": entry.read_only,
+            "volume_options": [options],
+        }));
         Ok(())
     }
 

@@ -6,10 +6,9 @@ use revoada_scheduler::limits::VARIABLE_PATH_BYTES_MAX;
 use revoada_scheduler::{MetaEntry, StartCondition, StartDependency, StringMap, is_host_name};
 use serde_json::{Value, json};
 
-use super::copies::BinaryFiles;
 use super::fields::{ComposeField, ComposeReport, ComposeSection};
 use super::limits::SERVICES_MAX;
-use super::mounts::{ProjectStorage, ServiceMounts};
+use super::mounts::{ProjectStorage, ServiceMounts, WrittenFolders};
 use super::networks::ProjectNetworks;
 use super::scheduling::{self, ServiceRole};
 use super::shared_networks::SharedNetworks;
@@ -68,7 +67,7 @@ fn dependency(service: &str, condition: StartCondition) -> StartDependency {
 pub fn translate(
     input: ComposeInput<'_>,
     model: &ComposeModel,
-    binary_files: BinaryFiles,
+    folders: WrittenFolders,
     report: &ComposeReport,
 ) -> ComposeJob {
     let (name, variables) = (model.name.as_str(), &model.variables);
@@ -82,7 +81,7 @@ pub fn translate(
     let is_stack = swarm::is_stack(&top.field, &enabled, input.cluster.has_ingress);
     let networks = SharedNetworks::read(&enabled);
     let relations = ServiceRelations::read(&services, &enabled, &networks);
-    let mut storage = ProjectStorage::new(input, name, variables, binary_files, &top);
+    let mut storage = ProjectStorage::new(input, name, variables, folders, &top);
     let volumes: Vec<_> = enabled
         .iter()
         .map(|(_, section)| storage.read_volumes(section))
@@ -129,7 +128,6 @@ pub fn translate(
         groups.push(group);
     }
     let mut groups = networks.join_groups(&enabled, groups);
-    groups.iter_mut().for_each(|group| storage.mirrors.add_to(group));
     super::extension::refuse_unused(&top, name, &groups);
     for service in globals.iter().filter(|one| !globals.contains(networks.owner_of(one))) {
         let (mode, owner) = (
@@ -143,8 +141,13 @@ pub fn translate(
     MetaEntry::FromCompose.write_to(&mut job);
     job["Meta"][DOLLAR_KEY] = "$".into();
     job["TaskGroups"] = groups.into();
-    let warnings = Vec::new();
-    ComposeJob { job, secrets, warnings }
+    let (relative, warnings) = (storage.finish(&mut job), Vec::new());
+    ComposeJob {
+        job,
+        relative,
+        secrets,
+        warnings,
+    }
 }
 
 /// Reads `x-revoada` of a service.

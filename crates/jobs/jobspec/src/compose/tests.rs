@@ -4,6 +4,7 @@ mod loading;
 mod mounts;
 mod networks;
 mod reference;
+mod relative;
 mod routes;
 mod values;
 

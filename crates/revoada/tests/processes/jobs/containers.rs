@@ -238,7 +238,7 @@ async fn overlapping_folders_are_one_volume_in_which_apply_keeps_changed_files()
     rig.revoada(0, &["delete", "-f", "compose.yaml"]);
     rig.runs(0, "files", 0).await;
 
-    // The job is gone, and a folder with files that overlaps no other would be a copy.
+    // The job is gone, and its volume is not.
     let alone = "{image: localhost/bb:1, command: 'sh -c \"echo still $$(cat /d/in/theirs)\"', volumes: [./data:/d]}";
     rig.file("compose.yaml", &format!("name: files\nservices: {{alone: {alone}}}\n"));
     rig.revoada(0, &["apply", "-f", "compose.yaml"]);

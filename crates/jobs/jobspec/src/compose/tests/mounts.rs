@@ -52,15 +52,21 @@ fn overlapping_folders_with_a_writer_are_one_volume_with_their_files() {
     let first = project.apply(&volumes);
     assert!(first.warns_of("the mode of ./data/in/${a} becomes readable by all"));
     let file = |path: &str| json!([{"path": literal(path), "base64": "aGk=", "mode": 0o644}]);
-    for (service, options) in [
-        ("s0", json!({"files": file("in/${a}")})),
-        ("s1", json!({"subpath": "in", "files": file("${a}")})),
-        ("s2", json!({"subpath": "out"})),
+    for (service, subpath, files) in [
+        ("s0", "", file("in/${a}")),
+        ("s1", "in", file("${a}")),
+        ("s2", "out", json!([])),
     ] {
-        let mount = first.first_mount(service);
+        let mount = JobMount::at(&first.translated.job, service, "/d").unwrap();
+        let found: Value = mount
+            .files()
+            .iter()
+            .filter(|file| file["folder"] != true)
+            .cloned()
+            .collect();
         assert_eq!(
-            (&mount["source"], &mount["volume_options"][0]),
-            (&json!(DATA), &options)
+            (&mount.block["source"], mount.subpath(), found),
+            (&json!(DATA), subpath, files)
         );
     }
     assert_eq!(first.first_mount("s3")["type"], "bind", "a single file stays a copy");
@@ -73,12 +79,12 @@ fn overlapping_folders_with_a_writer_are_one_volume_with_their_files() {
 }
 
 #[test]
-fn folders_without_a_writer_or_without_overlap_are_copies() {
+fn only_folders_without_a_writer_are_copies() {
     let project = ComposeProject::new(&[("data/in/a", "a"), ("data2/a", "a")], &[]);
     let admitted = project.admit(&services(&["'./data:/d:ro'", "'./data/in:/d:ro'", "'./data2:/d'"]));
     assert_eq!(
         ["s0", "s1", "s2"].map(|name| admitted.first_mount(name)["type"] == "bind"),
-        [true; 3]
+        [true, true, false]
     );
 }
 
@@ -99,19 +105,13 @@ fn a_volume_stays_one_when_files_appear_in_its_folder() {
     let admitted = project.apply(&["'./data:/d'"]);
     assert_eq!(admitted.first_mount("s0")["source"], DATA);
     assert_eq!(
-        admitted.first_mount("s0")["volume_options"][0]["files"][0]["path"],
+        admitted.first_mount("s0")["volume_options"][0]["files"][1]["path"],
         "README"
     );
 
     fs::write(project.folder.path().join("data/large"), vec![0; 600_000]).unwrap();
     let admitted = project.apply(&["'./data:/d'"]);
-    assert!(admitted.first_mount("s0")["source"] == DATA && admitted.warns_of("none of its files is copied"));
-    project.cluster.volumes.clear();
-    assert!(
-        project
-            .problems(&services(&["'./data:/d'", "'./data:/d'"]))
-            .contains("at most")
-    );
+    assert!(admitted.first_mount("s0")["source"] == DATA && admitted.warns_of("gets its files only once"));
 }
 
 #[test]

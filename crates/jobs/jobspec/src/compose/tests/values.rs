@@ -195,9 +195,8 @@ fn a_copy_keeps_its_modes_and_its_binary_files() {
 
     fs::write(at("ssh/icon"), vec![0xFF; 600_000]).unwrap();
     assert!(
-        project
-            .admit(&file)
-            .warns("services.a.volumes[0]: ./ssh/icon is not copied")
+        project.problems(&file).contains("a job can include at most"),
+        "no file is left out"
     );
 }
 

@@ -7,4 +7,5 @@ pub mod job;
 pub mod logs_exec;
 pub mod network;
 pub mod ps;
+pub mod relative;
 pub mod volume;

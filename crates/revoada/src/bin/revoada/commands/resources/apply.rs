@@ -95,6 +95,8 @@ pub struct ApplyArguments {
     pub engine: Option<PathBuf>,
     #[command(flatten)]
     pub large_paths: LargePaths,
+    #[command(flatten)]
+    pub relative: crate::commands::apps::relative::RelativeAnswers,
 }
 
 pub async fn run(context: &CommandContext, arguments: &ApplyArguments) -> CommandOutcome {

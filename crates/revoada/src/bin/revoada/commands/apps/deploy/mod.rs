@@ -30,6 +30,7 @@ use super::job::rollout::{self, RolloutOutcome, RolloutWatch};
 use super::job::runners::WorkRunners;
 use super::job::volume_checks::{VolumeAnswers, VolumeChecks};
 use super::job::{compose_cluster, secret, submit};
+use super::relative::{self, RelativeAnswers, RelativeOptions};
 use crate::commands::access::permissions;
 use crate::commands::cluster::backup::large_paths::LargePaths;
 use crate::connect::CommandContext;
@@ -82,6 +83,8 @@ pub struct DeployArguments {
     volumes: VolumeAnswers,
     #[command(flatten)]
     large_paths: LargePaths,
+    #[command(flatten)]
+    relative: RelativeAnswers,
 }
 
 /// A service that is healthy.
@@ -127,8 +130,15 @@ pub async fn run(context: &CommandContext, arguments: &DeployArguments) -> Comma
         Box::pin(switch_on::offer(context, arguments.yes)).await?;
     }
     let cluster = compose_cluster::ask(context, &named).await?;
-    let mut prepared = document.prepare(&model, compose, namespace, &cluster)?;
+    let prepare = |cluster: &ComposeCluster| document.prepare(&model, compose, namespace, cluster);
+    let mut prepared = Box::pin(relative::translate(context, &cluster, prepare)).await?;
     Box::pin(secret::fill_external(context, &mut prepared)).await?;
+    let options = RelativeOptions {
+        answers: &arguments.relative,
+        engine: arguments.engine.as_deref(),
+        is_dry_run: *dry_run,
+    };
+    Box::pin(relative::plan(context, &mut prepared, options)).await?;
     Box::pin(volumes.of_project(&mut prepared, &model, &folder)).await?;
     Box::pin(arguments.large_paths.before_job(context, &prepared.job, *dry_run)).await?;
     if *dry_run {

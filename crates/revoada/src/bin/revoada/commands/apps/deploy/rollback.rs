@@ -118,16 +118,12 @@ async fn revert(
     failed: u64,
 ) -> Result<RollbackReport, CliError> {
     let deployment = rollout::deployment_of(context, job, failed).await?.unwrap_or_default();
-    if let Some((_, rest)) = deployment.status_description.split_once(ROLLING_BACK) {
-        let (target, kept) = rest.split_once(EXCEPT).unwrap_or((rest, ""));
+    let rolling_back = deployment.status_description.split_once(ROLLING_BACK);
+    // The scheduler keeps every service that has run on a volume. A request also asks whether that is untouched.
+    if let Some((_, target)) = rolling_back.filter(|(_, rest)| !rest.contains(EXCEPT)) {
         return Ok(RollbackReport {
             target: target.parse().unwrap_or(earlier),
             returned_to: target.parse().ok(),
-            kept: kept
-                .split(", ")
-                .filter(|name| !name.is_empty())
-                .map(str::to_owned)
-                .collect(),
             ..RollbackReport::default()
         });
     }
@@ -136,7 +132,8 @@ async fn revert(
     let target = stable
         .find(|one| one.version < failed)
         .map_or(earlier, |one| one.version);
-    let body = json!({"JobVersion": target, "EnforcePriorVersion": failed, "KeepMigrated": true});
+    let newest = failed + u64::from(rolling_back.is_some());
+    let body = json!({"JobVersion": target, "EnforcePriorVersion": newest, "KeepMigrated": true});
     let answer: RevertAnswer = job
         .call(context, NomadRequest::put(&["job", &job.name, "revert"], &body))
         .await?;

@@ -198,6 +198,7 @@ impl ComposeDocument {
             translate_compose(input, model).map_err(|invalid| cannot_run(&self.described(), invalid))
         })?;
         let mut prepared = PreparedJob::new(translated.job, namespace, &self.described())?;
+        prepared.relative = translated.relative;
         prepared.secrets = translated.secrets;
         prepared.warnings = [
             self.skipped_files(&model.variables),

@@ -5,12 +5,14 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use revoada_core::resource::Resource;
+use revoada_jobspec::compose::RelativeMounts;
 use revoada_jobspec::{InvalidJob, JobTarget, admit_job, parse_job_file};
 use revoada_scheduler::{JobFields, JobOrigin, MetaFields as _, StringMap};
 use serde_json::{Value, json};
 
 use super::api::{KIND, NamedJob};
 use super::job_variables::JobFileArguments;
+use crate::commands::apps::relative::RelativeSteps;
 use crate::failure::CliError;
 
 /// The options for Compose files.
@@ -46,6 +48,10 @@ pub struct PreparedJob {
     pub named: NamedJob,
     /// The job in Nomad's JSON.
     pub job: Value,
+    /// The relative mounts of its Compose file that are written.
+    pub relative: RelativeMounts,
+    /// The imports for those, which precede its submission.
+    pub relative_steps: RelativeSteps,
     /// Nomad's `Submission`; null for none.
     pub submission: Value,
     /// The items of the variables with its secrets, by path.
@@ -74,6 +80,8 @@ impl PreparedJob {
         Ok(Self {
             named,
             job,
+            relative: RelativeMounts::default(),
+            relative_steps: RelativeSteps::default(),
             submission: Value::Null,
             secrets: BTreeMap::new(),
             external_volumes: Vec::new(),

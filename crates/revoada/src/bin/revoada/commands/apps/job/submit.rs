@@ -63,7 +63,10 @@ pub async fn submit(
     }
     let (answer, action) = match dry_run {
         true => plan(context, prepared, if_revision).await?,
-        false => register(context, prepared, if_revision).await?,
+        false => {
+            let if_revision = Box::pin(prepared.relative_steps.take(context, prepared, if_revision)).await?;
+            register(context, prepared, if_revision).await?
+        }
     };
     let failed = if dry_run {
         answer.failed.clone()

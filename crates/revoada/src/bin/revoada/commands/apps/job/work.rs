@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use revoada::client::message::AppliedResource;
 use revoada_core::resource::Resource;
 use revoada_jobspec::PodJob;
+use revoada_jobspec::compose::ComposeCluster;
 
 use super::api::NamedJob;
 use super::compose_cluster;
@@ -13,6 +14,7 @@ use super::input::{PreparedJob, is_job_file, prepare_job_file};
 use super::resource_notes;
 use super::runners::{WorkRunners, is_work};
 use super::volume_checks::VolumeChecks;
+use crate::commands::apps::relative::{self, RelativeOptions};
 use crate::commands::resources::apply::ApplyArguments;
 use crate::commands::resources::files::{ComposeInputFile, InputDocuments};
 use crate::connect::CommandContext;
@@ -104,8 +106,16 @@ impl AppliedWork {
                 let namespace = arguments.namespace.as_deref();
                 let cluster = compose_cluster::ask(context, &document.named(&arguments.compose, namespace)?).await?;
                 let model = document.load(&arguments.compose)?;
-                let mut job = document.prepare(&model, &arguments.compose, namespace, &cluster)?;
+                let prepare =
+                    |cluster: &ComposeCluster| document.prepare(&model, &arguments.compose, namespace, cluster);
+                let mut job = Box::pin(relative::translate(context, &cluster, prepare)).await?;
                 super::secret::fill_external(context, &mut job).await?;
+                let options = RelativeOptions {
+                    answers: &arguments.relative,
+                    engine: arguments.engine.as_deref(),
+                    is_dry_run: arguments.dry_run,
+                };
+                Box::pin(relative::plan(context, &mut job, options)).await?;
                 Box::pin(volumes.of_project(&mut job, &model, &document.folder()?)).await?;
                 work.steps.push(ApplyStep::Job(Box::new(job)));
             }

@@ -130,6 +130,9 @@ fn table(volumes: &[VolumeSummary], with_namespaces: bool) -> TextTable {
 
 fn details(volume: &VolumeSummary) -> String {
     let origin = match &volume.image_folder {
+        Some(folder) if let Some(target) = revoada_scheduler::kept_copy_target(folder) => {
+            format!("a service has changed its copy of {target}")
+        }
         Some(folder) => format!("an image declares it for {folder}"),
         None if volume.from_image => "an image declares it".to_owned(),
         None => "jobs name it".to_owned(),

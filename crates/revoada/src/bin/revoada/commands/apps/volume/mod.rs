@@ -5,12 +5,12 @@ pub mod create;
 mod delete;
 pub mod evacuate;
 mod export;
-mod import;
+pub mod import;
 pub mod left_behind;
 mod list;
 pub mod mirror;
 mod restore;
-mod transfer;
+pub mod transfer;
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
