@@ -12,7 +12,7 @@
 //! | level | first version | what it adds |
 //! |---|---|---|
 //! | 7 | 0.8.0 | |
-//! | 8 | 0.9.0 | no format: only members of 0.9.0 or newer are admitted |
+//! | 8 | 0.9.0 | the records and orders that keep data from being lost by default |
 
 use std::fmt;
 

@@ -50,11 +50,11 @@ pub use build::{BuildSettings, ComposeBuild, take_builds};
 use fields::{ComposeField, ComposeReport};
 pub use files::{ComposeEntry, ComposeFiles, ComposeFolder};
 use mounts::WrittenFolders;
+pub use project::group_name;
 pub use relative::{
     DeployedPaths, JobMount, RelativeFile, RelativeFolder, RelativeMounts, keep_stored_files, mirror_size,
     set_mirror_size, stream_folder,
 };
-pub use project::group_name;
 pub use source::{ComposeSource, is_compose_file};
 pub use volumes::DeclaredVolume;
 

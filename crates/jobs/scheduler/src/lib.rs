@@ -68,7 +68,7 @@ pub use volumes::creation::*;
 pub use volumes::job_copies::{CopiedVolume, JobCopy};
 pub use volumes::path_survey::{HostPathAnswers, HostPathState, HostPathStates};
 pub use volumes::records::*;
-pub use volumes::system_paths::is_system_path;
 pub use volumes::relative::*;
+pub use volumes::system_paths::is_system_path;
 pub use volumes::transfer_records::*;
 pub use volumes::transfers::is_plain_volume_name;

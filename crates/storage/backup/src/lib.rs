@@ -1,8 +1,9 @@
-//! Backups of a whole cluster in a restic repository: its snapshot, its volumes, its host paths, its pushed images and its pinned files.
+//! Backups of a whole cluster in a restic repository: its snapshot, volumes, host paths, pushed images and pinned files.
 //!
 //! The leader makes each backup. It has every trusted node store its own volumes, so their data never passes through the cluster.
 //! Those of untrusted nodes pass through the leader. It then stores the images and files, and last the cluster's snapshot, whose
-//! tags name all other parts. So a backup exists completely or not at all, and the repository alone is enough to list and to restore it.
+//! tags name all other parts. So a backup exists completely or not at all, and the repository alone is enough to list and to
+//! restore it.
 //!
 //! The repository's credentials are in a key that no snapshot holds and no API reads. That is why a restored cluster writes to no
 //! repository before its own setup.

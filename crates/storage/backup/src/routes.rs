@@ -1,6 +1,7 @@
 //! The way of an operation: from the native API of any node to the leader, and back as lines of JSON.
 //!
-//! The native API lets only administrators reach these routes, except `new-host-paths`, which needs host access. An operation goes on if its client leaves.
+//! The native API lets only administrators reach these routes, except `new-host-paths`, which needs host access.
+//! An operation goes on if its client leaves.
 
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -45,7 +45,7 @@ pub fn refuse_unread(parent: &ComposeField<'_>, key: &str) {
 }
 
 /// Refuses the extension at the top of a file, and in a volume that nothing mounts. `groups` are those of the job.
-pub fn refuse_unused(top: &ComposeSection<'_>, project: &str, groups: &[Value]) {
+pub fn refuse_unused(top: &ComposeSection<'_>, project: &str, job: &Value) {
     let members = |section: &str| top.field.value[section].as_object().into_iter().flatten();
     let own = top.get(EXTENSION);
     // It may only hold an anchor, which services or volumes refer to.
@@ -54,7 +54,7 @@ pub fn refuse_unused(top: &ComposeSection<'_>, project: &str, groups: &[Value]) 
         refuse_unread(&top.field, EXTENSION);
     }
     let mut mirrored = BTreeSet::<String>::new();
-    for group in groups {
+    for group in job["TaskGroups"].as_array().into_iter().flatten() {
         if let Some(Ok(mirrors)) = GroupFields::of_json(group).mirrors {
             mirrored.extend(mirrors.into_keys());
         }

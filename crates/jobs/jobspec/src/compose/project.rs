@@ -128,7 +128,6 @@ pub fn translate(
         groups.push(group);
     }
     let mut groups = networks.join_groups(&enabled, groups);
-    super::extension::refuse_unused(&top, name, &groups);
     for service in globals.iter().filter(|one| !globals.contains(networks.owner_of(one))) {
         let (mode, owner) = (
             services.child(service).child("deploy").child("mode"),
@@ -142,6 +141,7 @@ pub fn translate(
     job["Meta"][DOLLAR_KEY] = "$".into();
     job["TaskGroups"] = groups.into();
     let (relative, warnings) = (storage.finish(&mut job), Vec::new());
+    super::extension::refuse_unused(&top, name, &job);
     ComposeJob {
         job,
         relative,

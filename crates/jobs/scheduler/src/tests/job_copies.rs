@@ -92,6 +92,7 @@ fn a_copy_stays_stopped_in_its_new_namespace_with_its_secrets_until_a_rollback()
         version: 0,
         enforce_prior_version: None,
         keeps_migrated: false,
+        untouched: Default::default(),
         author: String::new(),
     });
     assert_eq!(bench.state.allocations_of_job(&staging).count(), 1);

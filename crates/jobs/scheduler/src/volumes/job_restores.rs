@@ -40,6 +40,7 @@ impl WorkState {
             version: before,
             enforce_prior_version: Some(stopped.version),
             keeps_migrated: false,
+            untouched: Default::default(),
             author: RESTORE_AUTHOR.to_owned(),
         })
     }

@@ -26,7 +26,9 @@ const BYTES_PER_INODE: u64 = 16 << 10;
 /// Returns the error of a folder that cannot be read or sent.
 pub(super) fn unsendable(source: &str, error: &ArchiveError) -> CliError {
     let hint = match error {
-        ArchiveError::Changed(_) => "stop the program that writes to it, and run the command again",
+        ArchiveError::Changed(_) | ArchiveError::NoInstant => {
+            "stop the program that writes to it, and run the command again"
+        }
         _ => "run the command as a user who can read all of it, such as root",
     };
     CliError::because(ErrorKind::Invalid, format!("{source} cannot be sent"), error).hint(hint)
