@@ -250,9 +250,6 @@ pub struct JobChange {
     /// The groups that a plan cannot place.
     #[serde(rename = "FailedTGAllocs", deserialize_with = "nullable")]
     pub failed: FailedPlacements,
-    /// The id of the node that a plan has for each instance, by group and index. Nomad itself has no such field.
-    #[serde(deserialize_with = "nullable")]
-    pub nodes: BTreeMap<String, BTreeMap<String, String>>,
     warnings: String,
 }
 

@@ -285,8 +285,6 @@ pub struct JobPlan {
     pub updates: BTreeMap<String, GroupUpdates>,
     /// The reasons why groups would not be placed.
     pub failed: BTreeMap<String, PlacementMetrics>,
-    /// The node on which each instance would run, by group and index. Only [`plan`](crate::WorkState::plan) fills it.
-    pub nodes: BTreeMap<String, BTreeMap<u32, WorkId>>,
 }
 
 /// Numbers of a group's allocations in a plan, Nomad's `DesiredUpdates`.

@@ -95,13 +95,7 @@ impl WorkState {
         };
         trial.execute(WorkCommand::Register(registration), now_ns)?;
         trial.memory.written_max = u64::MAX;
-        let mut plan = trial.at_next_index(now_ns, |trial| trial.reconcile(&key, EvaluationCause::QUEUED));
-        for one in trial.allocations_of_job(&key).filter(|one| one.is_live()) {
-            plan.nodes
-                .entry(one.group.clone())
-                .or_default()
-                .insert(one.index, one.node);
-        }
+        let plan = trial.at_next_index(now_ns, |trial| trial.reconcile(&key, EvaluationCause::QUEUED));
         Ok((trial, plan))
     }
 

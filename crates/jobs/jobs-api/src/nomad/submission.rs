@@ -217,11 +217,12 @@ pub(crate) async fn plan(call: &mut NomadCall, body: Body, path_id: &str) -> Nom
     warnings.extend(mirrors::check_job(call, &state, &job).await?);
     let (with_diff, now_ns, index) = (submitted.fields.flag("Diff")?, call.cluster().now_ns(), state.index());
     let host_paths = survey_for(call, &standing, &job).await;
-    // Nomad itself has no such field.
+    // Nomad itself has no such fields.
     let new_volume = submitted.fields.text("NodeForVolume")?;
+    let of_image = crate::volumes::creation::image_in(&mut submitted.fields)?;
     let plan = move || -> Result<Value, NomadRefusal> {
         let state = state.with_host_paths(&job, host_paths.as_ref())?;
-        let node = crate::volumes::deployed::planned_node(&state, &job, &new_volume, now_ns)?;
+        let node = crate::volumes::creation::planned_node(&state, &job, &new_volume, of_image.as_ref(), now_ns)?;
         Ok(merged(plan_of(&state, job, with_diff, now_ns)?, node))
     };
     let plan = call.server.offload(Box::new(plan)).await?;
@@ -248,8 +249,6 @@ fn plan_of(state: &WorkState, job: JobDocument, with_diff: bool, now_ns: u64) ->
     Ok(object! {
         Annotations: object! { DesiredTGUpdates: updates, PreemptedAllocs: Null },
         FailedTGAllocs: render::failed_groups(&plan.failed), JobModifyIndex: old.map_or(0, |old| old.indexes.create),
-        // Nomad itself has no such field.
-        Nodes: serde_json::json!(plan.nodes),
         CreatedEvals: Null, NextPeriodicLaunch: time_of(launch_ns.unwrap_or(0)),
         Diff: with_diff.then(|| revoada_jobspec::diff_jobs(old, &new, Some(&plan.updates))),
     })

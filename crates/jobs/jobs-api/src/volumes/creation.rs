@@ -1,14 +1,39 @@
-//! The route that creates a volume, and the check of the volumes that a job must not create.
+//! The route that creates a volume, the node for one that precedes its job, and the check of the volumes that a job must not create.
 
 use axum::body::Body;
 use revoada_core::error::ErrorKind;
-use revoada_scheduler::{TransferCommand, VolumeCreation, VolumeKey, WorkState, missing_volume_advice};
+use revoada_scheduler::{
+    JobDocument, TransferCommand, VolumeCreation, VolumeKey, VolumeOfImage, WorkState, missing_volume_advice,
+};
+use serde_json::{Value, json};
 
 use super::audited;
 use super::transfers::{begin, permission_for};
 use crate::call::{NomadAnswer, NomadCall};
+use crate::json::RequestFields;
 use crate::read::node_named;
 use crate::refusal::NomadRefusal;
+
+/// Reads the field `Image`.
+pub(crate) fn image_in(fields: &mut RequestFields) -> Result<Option<VolumeOfImage>, NomadRefusal> {
+    let of_image = fields.take("Image").map(serde_json::from_value).transpose();
+    of_image.map_err(|error| NomadRefusal::bad_request(format!("the field Image is not valid: {error}")))
+}
+
+/// Returns the field of a plan that names the node for a new volume of the job; null if `volume` is empty.
+pub(crate) fn planned_node(
+    state: &WorkState,
+    job: &JobDocument,
+    volume: &str,
+    of_image: Option<&VolumeOfImage>,
+    now_ns: u64,
+) -> Result<Value, NomadRefusal> {
+    if volume.is_empty() {
+        return Ok(Value::Null);
+    }
+    let node = state.node_before_submission(job.clone(), volume, of_image, now_ns)?;
+    Ok(json!({"NodeForVolume": node.to_string()}))
+}
 
 /// Begins the import into a new volume, on the node `?node=`, or else on the one that the client called. The field `Image`
 /// names the replica whose image declares it.
@@ -16,14 +41,7 @@ pub(crate) async fn create(call: &mut NomadCall, body: Body, name: &str) -> Noma
     let volume = call.key_to_change(name)?;
     call.authorize(audited("create", &volume), permission_for(true, &volume))
         .await?;
-    let of_image = call
-        .fields(body)
-        .await?
-        .take("Image")
-        .map(serde_json::from_value)
-        .transpose();
-    let of_image =
-        of_image.map_err(|error| NomadRefusal::bad_request(format!("the field Image is not valid: {error}")))?;
+    let of_image = image_in(&mut call.fields(body).await?)?;
     let state = call.newest().await?;
     let node = match call.query.get("node") {
         Some(node) => node_named(&state, node)?.id,

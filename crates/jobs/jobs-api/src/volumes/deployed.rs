@@ -1,4 +1,4 @@
-//! Questions about the volumes of relative mounts: what deploys have put there, and where a new one belongs.
+//! Questions about the volumes of relative mounts: what deploys have put there.
 
 use std::collections::BTreeSet;
 
@@ -7,15 +7,13 @@ use axum::http::Method;
 use futures::future::join_all;
 use revoada_core::access::AccessVerb;
 use revoada_scheduler::{
-    DeployedFiles, EngineCopy, JobDocument, NamespacedName, VolumeRecord, VolumeStatus, WorkNode, WorkNodeStatus,
-    WorkState,
+    DeployedFiles, EngineCopy, NamespacedName, VolumeRecord, VolumeStatus, WorkNode, WorkNodeStatus, WorkState,
 };
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::call::{NomadAnswer, NomadCall, read_body};
 use crate::limits::{DEPLOYED_FILES_BYTES_MAX, DEPLOYED_FILES_WAIT_MAX};
 use crate::permission::{NomadPermission, VOLUME_CONTENT};
-use crate::refusal::NomadRefusal;
 use crate::transfer_runner::ask_about;
 
 /// Asks the node of a volume; none if that cannot tell now.
@@ -69,18 +67,4 @@ pub(crate) async fn untouched_volumes(call: &NomadCall, job: &NamespacedName) ->
         }
     }
     untouched
-}
-
-/// Returns the field of a plan that names the node for a new volume of the job; null if `volume` is empty.
-pub(crate) fn planned_node(
-    state: &WorkState,
-    job: &JobDocument,
-    volume: &str,
-    now_ns: u64,
-) -> Result<Value, NomadRefusal> {
-    if volume.is_empty() {
-        return Ok(Value::Null);
-    }
-    let node = state.node_for_new_volume(job.clone(), volume, now_ns)?;
-    Ok(json!({"NodeForVolume": node.to_string()}))
 }

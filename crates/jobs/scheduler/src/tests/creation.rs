@@ -90,16 +90,20 @@ fn a_later_service_finds_the_volume_that_was_created_for_its_image() {
 }
 
 #[test]
-fn a_plan_puts_a_service_beside_the_volume_that_was_created_for_it() {
+fn the_second_volume_of_a_service_goes_beside_the_first_wherever_that_service_runs() {
     let mounts =
         ["first", "second"].map(|name| json!({"type": "volume", "source": name, "target": format!("/{name}")}));
     let changes = json!({"Meta": {META_GROUP_NAMES: "true"}, "task": {"Config": {"mount": mounts}}});
-    for node in 1..=3 {
+    for (node, is_running) in (1..=3).flat_map(|node| [(node, false), (node, true)]) {
         let mut bench = SchedulerBench::new(3);
+        if is_running {
+            bench.send(run("shop", 1, &json!({"Meta": {META_GROUP_NAMES: "true"}})));
+            bench.converge();
+        }
         bench.send(creation("first", node, None));
         fill(&mut bench);
         let job = registration(job_json("shop", 1, &changes)).job;
-        let plan = bench.state.plan(job, bench.now_ns).unwrap();
-        assert_eq!(plan.nodes["g"], BTreeMap::from([(0, WorkId(node))]));
+        let found = bench.state.node_before_submission(job, "second", None, bench.now_ns);
+        assert_eq!(found.ok(), Some(WorkId(node)));
     }
 }

@@ -31,7 +31,7 @@ fn a_new_volume_goes_where_its_service_runs_or_may_run() {
     let mut bench = SchedulerBench::new(3);
     let node_for = |bench: &SchedulerBench, group: &Value| {
         let job = project("new", &folder(), group).job;
-        bench.state.node_for_new_volume(job, "data", bench.now_ns).ok()
+        bench.state.node_before_submission(job, "data", None, bench.now_ns).ok()
     };
     let on = |name: &str| json!({"Constraints": [{"LTarget": "${node.unique.name}", "Operand": "=", "RTarget": name}]});
     assert_eq!(node_for(&bench, &on("n2")), Some(WorkId(2)));

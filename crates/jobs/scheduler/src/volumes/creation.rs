@@ -3,13 +3,18 @@
 //! A creation is an import that never replaces anything. The record appears only when the volume is filled, and already names
 //! its owner, so no interruption leaves data that its service would not find.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 
 use super::commands::as_arguments;
+use super::data_claims::{GroupData, NAMED_VOLUME, volumes_of};
+use super::placement::GroupVolumes;
 use crate::nodes::sanitize::bounded_text;
+use crate::placement::ranking::NodeRanking;
 use crate::{
-    Allocation, ImageFolder, ImageVolumeOwner, NamespacedName, TransferCommand, VolumeKey, VolumeOwner, VolumeStatus,
-    VolumeTransfer, WorkRefused, WorkState, limits,
+    Allocation, ImageFolder, ImageVolumeOwner, JobDocument, NamespacedName, TransferCommand, VolumeKey, VolumeOwner,
+    VolumeStatus, VolumeTransfer, WorkId, WorkNode, WorkRefused, WorkState, limits,
 };
 
 /// The volume that an image declares, for one replica of a Compose service.
@@ -75,6 +80,57 @@ impl WorkState {
     pub fn has_volume(&self, namespace: &str, name: &str) -> bool {
         let mut named = self.volumes_named(namespace, name);
         named.any(|volume| volume.status != VolumeStatus::Deleting)
+    }
+
+    /// Returns the node for a volume that is filled before its job is submitted: that of the other data of its users, or else
+    /// the one on which they would run. So the volumes of a service arrive on one node, in any order.
+    ///
+    /// # Errors
+    /// [`WorkRefused`] if the submission would be refused, or no node could run them.
+    pub fn node_before_submission(
+        &self,
+        job: JobDocument,
+        volume: &str,
+        of_image: Option<&VolumeOfImage>,
+        now_ns: u64,
+    ) -> Result<WorkId, WorkRefused> {
+        let (key, entry) = (job.key(), format!("{NAMED_VOLUME}{volume}"));
+        let (mut trial, _) = self.with_planned(job, now_ns)?;
+        let version = trial.newest_for(&key)?;
+        let (mut candidates, mut hosts, mut rankings) = (Vec::new(), Vec::new(), Vec::new());
+        for (position, group) in version.job.task_groups.iter().enumerate() {
+            let index = match of_image {
+                Some(owner) => (owner.group == group.name).then_some(owner.index),
+                None => (0..group.count.clamp(1, limits::JOB_ALLOCATIONS_MAX))
+                    .find(|index| volumes_of(group, *index).contains(&entry)),
+            };
+            let Some(index) = index else { continue };
+            let mut data = GroupData::new(&trial, &version.job, group);
+            let claimed = data.pin(&trial, group, index);
+            let pin = GroupVolumes::new(&trial, &version.job, group).pin(&trial, &data, group, index, claimed);
+            candidates.extend(pin.and_then(|pin| pin.only_node()));
+            let replicas = trial.allocations_of_job(&key).filter(|one| one.group == group.name);
+            hosts.extend(replicas.map(|one| (one.index == index, one.indexes.create, one.node)));
+            rankings.push(NodeRanking::new(&mut trial, Arc::clone(&version), position));
+        }
+        if candidates.is_empty() {
+            // An update places a service with data only when its former allocation has ended, and prefers the node of that one.
+            hosts.sort_unstable();
+            candidates.extend(hosts.iter().rev().map(|(_, _, node)| *node));
+            if let Some(ranking) = rankings.first_mut() {
+                candidates.extend(ranking.feasible_nodes());
+                // A node that has just started reports its container engine a moment after it has registered.
+                candidates.extend(ranking.possible_nodes().iter().map(|node| node.id));
+            }
+            candidates.retain(|node| trial.get::<WorkNode>(node).is_some_and(|node| node.is_open()));
+        }
+        let is_fit = |node: &WorkId| rankings.iter_mut().all(|ranking| ranking.keeps(*node));
+        candidates.into_iter().find(is_fit).ok_or_else(|| {
+            WorkRefused::Invalid(format!(
+                "no node can run the services that use the volume {volume:?}, so it has no place; check their \
+                 constraints, and `revoada status`"
+            ))
+        })
     }
 
     pub(crate) fn begin_creation(&mut self, creation: VolumeCreation) -> Result<(), WorkRefused> {

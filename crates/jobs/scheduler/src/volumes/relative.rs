@@ -6,16 +6,14 @@
 //! volume for each such file from the start, which would bind every service that lacks `:ro` behind its configuration.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::data_claims::items;
-use crate::placement::ranking::NodeRanking;
 use crate::{
-    Allocation, ImageFolder, ImageVolumeOwner, JobDocument, JobSpec, NamespacedName, TaskGroup, VolumeRecord, WorkId,
-    WorkNode, WorkRefused, WorkState, keeps_image_volumes,
+    Allocation, ImageFolder, ImageVolumeOwner, JobSpec, NamespacedName, TaskGroup, VolumeRecord, WorkRefused,
+    WorkState, keeps_image_volumes,
 };
 
 /// The key in `volume_options` that marks the volume of a relative mount. Its `files`, if it has any, are all of that mount.
@@ -140,41 +138,5 @@ impl WorkState {
     pub(crate) fn is_copy_of_stored_job(&self, volume: &VolumeRecord) -> bool {
         let job = NamespacedName::new(&volume.key.namespace, &volume.job);
         volume.image.as_ref().is_some_and(ImageVolumeOwner::is_kept_copy) && self.newest_version(&job).is_some()
-    }
-
-    /// Returns the node for a volume that is filled before its job is submitted: the one on which its users would run.
-    ///
-    /// # Errors
-    /// [`WorkRefused`] if the submission would be refused, or no node could run them.
-    pub fn node_for_new_volume(&self, job: JobDocument, volume: &str, now_ns: u64) -> Result<WorkId, WorkRefused> {
-        let key = job.key();
-        let (mut trial, _) = self.with_planned(job, now_ns)?;
-        let version = trial.newest_for(&key)?;
-        let (mut users, mut rankings) = (Vec::new(), Vec::new());
-        for (position, group) in version.job.task_groups.iter().enumerate() {
-            if mounts_of(group).any(|mount| deployed_volume(mount) == Some(volume)) {
-                users.push(group.name.clone());
-                rankings.push(NodeRanking::new(&mut trial, Arc::clone(&version), position));
-            }
-        }
-        // An update places a service with data only when its former allocation has ended, and prefers the node of that one.
-        let allocations = trial.allocations_of_job(&key);
-        let mut allocations: Vec<_> = allocations.filter(|one| users.contains(&one.group)).collect();
-        allocations.sort_by_key(|one| std::cmp::Reverse(one.indexes.create));
-        let hosts = allocations.iter().filter_map(|one| trial.get::<WorkNode>(&one.node));
-        let mut candidates: Vec<WorkId> = hosts.filter(|node| node.is_open()).map(|node| node.id).collect();
-        candidates.extend(
-            rankings
-                .first_mut()
-                .map(NodeRanking::feasible_nodes)
-                .unwrap_or_default(),
-        );
-        let is_fit = |node: &WorkId| rankings.iter_mut().all(|ranking| ranking.keeps(*node));
-        candidates.into_iter().find(is_fit).ok_or_else(|| {
-            WorkRefused::Invalid(format!(
-                "no node can run the services that use the volume {volume:?}, so it has no place; check their \
-                 constraints, and `revoada status`"
-            ))
-        })
     }
 }

@@ -10,7 +10,7 @@ use revoada::client::nomad_answers::{
 };
 use revoada_core::error::ErrorKind;
 use revoada_jobspec::compose::secrets_path;
-use revoada_scheduler::{GroupFields, JobFields, JobOrigin, MetaFields as _, StringMap};
+use revoada_scheduler::{GroupFields, JobFields, JobOrigin, MetaFields as _, StringMap, VolumeOfImage};
 use revoada_store::ApplyAction;
 use serde::de::IgnoredAny;
 use serde_json::{Map, Value, json};
@@ -58,13 +58,10 @@ pub async fn submit(
         ))
         .await;
     }
-    if let Some(old) = prepared.old_project.as_ref().filter(|_| !dry_run) {
-        Box::pin(old.import(context, prepared, if_revision)).await?;
-    }
     let (answer, action) = match dry_run {
         true => plan(context, prepared, if_revision).await?,
         false => {
-            let if_revision = Box::pin(prepared.relative_steps.take(context, prepared, if_revision)).await?;
+            let if_revision = Box::pin(fill_volumes(context, prepared, if_revision)).await?;
             register(context, prepared, if_revision).await?
         }
     };
@@ -123,6 +120,20 @@ pub async fn submit(
     })
 }
 
+/// Makes the imports that precede a submission. The one that stops the job comes last. Returns the revision to expect then.
+async fn fill_volumes(
+    context: &CommandContext,
+    prepared: &PreparedJob,
+    if_revision: Option<u64>,
+) -> Result<Option<u64>, CliError> {
+    let steps = &prepared.relative_steps;
+    let copies = Box::pin(steps.send_files(context, prepared, if_revision)).await?;
+    if let Some(old) = &prepared.old_project {
+        Box::pin(old.import(context, prepared, if_revision)).await?;
+    }
+    Box::pin(steps.take_over_copies(context, prepared, &copies, if_revision)).await
+}
+
 /// Describes the services that return to the default of one replica, which surprises after a `job scale`.
 fn scaled_down(former: &Job, prepared: &PreparedJob) -> Vec<String> {
     let groups = prepared.job["TaskGroups"].as_array().into_iter().flatten();
@@ -170,7 +181,7 @@ pub fn warn_of_unplaced(named: &NamedJob, failed: &FailedPlacements) {
 }
 
 /// Returns the effect that a submission would have.
-pub async fn plan(
+async fn plan(
     context: &CommandContext,
     prepared: &PreparedJob,
     if_revision: Option<u64>,
@@ -201,6 +212,20 @@ pub async fn plan(
         _ => ApplyAction::Updated,
     };
     Ok((answer, action))
+}
+
+/// Plans a job, and returns the node for its new `volume`; nothing if that is empty. It fails for a job that would be refused.
+pub async fn node_for_volume(
+    context: &CommandContext,
+    prepared: &PreparedJob,
+    volume: &str,
+    of_image: Option<&VolumeOfImage>,
+) -> Result<String, CliError> {
+    let named = &prepared.named;
+    let body = json!({"Job": prepared.job, "NodeForVolume": volume, "Image": of_image});
+    let request = NomadRequest::put(&["job", &named.name, "plan"], &body).repeatable();
+    let plan: Value = named.call(context, request).await?;
+    Ok(plan["NodeForVolume"].as_str().unwrap_or_default().to_owned())
 }
 
 /// Returns true if the namespace of a job is known not to exist.

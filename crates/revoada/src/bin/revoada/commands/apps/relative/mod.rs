@@ -1,6 +1,6 @@
 //! The part of `deploy` and `apply` that keeps what services write into relative mounts.
 //!
-//! [`plan`] compares the project's files with those in the cluster, and asks all questions. [`RelativeSteps::take`] then makes
+//! [`plan`] compares the project's files with those in the cluster, and asks all questions. [`RelativeSteps`] then makes
 //! the imports, just before the job is submitted. Each import is atomic and leaves its own record in the volume, so the same
 //! command continues after an interruption at any step.
 

@@ -19,10 +19,11 @@ use tokio::sync::oneshot;
 use super::copies::{self, ReplicaCopy};
 use super::folders::unsendable;
 use super::live_replicas;
-use crate::commands::apps::job::api::{NamedJob, if_found};
+use crate::commands::apps::job::api::NamedJob;
 use crate::commands::apps::job::input::PreparedJob;
 use crate::commands::apps::job::rollout::progress;
-use crate::commands::apps::job::submit::expect_revision;
+use crate::commands::apps::job::submit::{expect_revision, node_for_volume};
+use crate::commands::apps::volume::create::provide_namespace;
 use crate::commands::apps::volume::import::send_archive;
 use crate::commands::apps::volume::transfer::warn_of_left_out;
 use crate::connect::CommandContext;
@@ -54,6 +55,9 @@ pub(super) struct PlannedImport {
     pub source: ImportSource,
 }
 
+/// The copies of the replicas, as they were before the first import.
+pub struct KeptCopies(Vec<ReplicaCopy>);
+
 /// The steps between the questions about a job and its submission.
 #[derive(Default)]
 pub struct RelativeSteps {
@@ -82,39 +86,56 @@ impl RelativeSteps {
         })
     }
 
-    /// Takes the steps. Returns the revision that the submission has to expect in the place of `if_revision`.
-    pub async fn take(
+    /// Returns the imports from the copies of replicas, and those from the project.
+    fn by_source(&self) -> (Vec<&PlannedImport>, Vec<&PlannedImport>) {
+        let is_copy = |import: &&PlannedImport| matches!(import.source, ImportSource::Copy { .. });
+        self.imports.iter().partition(is_copy)
+    }
+
+    /// Sends the project's folders and files, after the nodes have kept what the replicas have written.
+    pub async fn send_files(
         &self,
         context: &CommandContext,
         prepared: &PreparedJob,
         if_revision: Option<u64>,
-    ) -> Result<Option<u64>, CliError> {
+    ) -> Result<KeptCopies, CliError> {
         if self.imports.is_empty() && self.groups_with_copies.is_empty() {
-            return Ok(if_revision);
+            return Ok(KeptCopies(Vec::new()));
         }
         let named = &prepared.named;
         let stored = named.find(context).await?;
-        expect_revision(if_revision, stored.as_ref().map_or(0, |job| job.job_modify_index))?;
+        expect_revision(if_revision, stored.map_or(0, |job| job.job_modify_index))?;
         let copies = Box::pin(self.keep_copies(context, prepared)).await?;
-        if self.imports.is_empty() {
-            return Ok(if_revision);
+        if !self.imports.is_empty() {
+            // A job that the cluster would refuse gets no volume, and stops nothing.
+            provide_namespace(context, &named.namespace).await?;
+            node_for_volume(context, prepared, "", None).await?;
         }
-        // A job that the cluster would refuse gets no volume, and stops nothing.
-        provide_namespace(context, named).await?;
-        planned(context, prepared, "").await?;
-        let is_copy = |import: &&PlannedImport| matches!(import.source, ImportSource::Copy { .. });
-        let (of_copies, of_project): (Vec<&PlannedImport>, Vec<&PlannedImport>) =
-            self.imports.iter().partition(is_copy);
-        for import in of_project {
+        for import in self.by_source().1 {
             Box::pin(import.run(context, prepared)).await?;
         }
+        Ok(KeptCopies(copies))
+    }
+
+    /// Stops the job if copies of its replicas fill volumes. Returns the revision that the submission has to expect in the place
+    /// of `if_revision`.
+    pub async fn take_over_copies(
+        &self,
+        context: &CommandContext,
+        prepared: &PreparedJob,
+        copies: &KeptCopies,
+        if_revision: Option<u64>,
+    ) -> Result<Option<u64>, CliError> {
+        let (named, of_copies) = (&prepared.named, self.by_source().0);
         if of_copies.is_empty() {
             return Ok(if_revision);
         }
+        let stored = named.find(context).await?;
+        expect_revision(if_revision, stored.as_ref().map_or(0, |job| job.job_modify_index))?;
         let running = stored.filter(|job| !job.stop).map(|job| job.version);
         let stop = NomadRequest::delete(&["job", &named.name]).repeatable();
         let stopped: JobChange = named.call(context, stop).await?;
-        if let Err(error) = Box::pin(import_copies(context, prepared, &copies, &of_copies)).await {
+        if let Err(error) = Box::pin(import_copies(context, prepared, &copies.0, &of_copies)).await {
             return Err(start_again(context, named, running, error).await);
         }
         Ok(if_revision.map(|_| stopped.job_modify_index))
@@ -146,25 +167,6 @@ impl RelativeSteps {
         copies::keep(context, named, &found, false).await?;
         Ok(found)
     }
-}
-
-/// Creates the namespace of a job unless it exists. The job would, but its volumes come first.
-async fn provide_namespace(context: &CommandContext, named: &NamedJob) -> Result<(), CliError> {
-    let path = ["namespace", named.namespace.as_str()];
-    let read = named.call::<IgnoredAny>(context, NomadRequest::get(&path)).await;
-    if matches!(if_found(read), Ok(None)) {
-        let request = NomadRequest::put(&path, &json!({}));
-        named.call::<IgnoredAny>(context, request).await?;
-    }
-    Ok(())
-}
-
-/// Plans a job, and returns the node for its new `volume`; nothing if that is empty.
-async fn planned(context: &CommandContext, prepared: &PreparedJob, volume: &str) -> Result<String, CliError> {
-    let (named, body) = (&prepared.named, json!({"Job": prepared.job, "NodeForVolume": volume}));
-    let request = NomadRequest::put(&["job", &named.name, "plan"], &body).repeatable();
-    let plan: Value = named.call(context, request).await?;
-    Ok(plan["NodeForVolume"].as_str().unwrap_or_default().to_owned())
 }
 
 /// Waits until the replicas of a stopped job have ended, and fills volumes from their copies.
@@ -216,7 +218,7 @@ impl PlannedImport {
         let node = match (self.replaced, &self.source) {
             (Some(node), _) => node.to_string(),
             (None, ImportSource::Copy { node, stays: true, .. }) => node.clone(),
-            (None, _) => planned(context, prepared, &self.volume).await?,
+            (None, _) => node_for_volume(context, prepared, &self.volume, None).await?,
         };
         let (source, size_bytes, write): (&str, Option<u64>, ArchiveWriter) = match &self.source {
             ImportSource::Folder(folder, found) => {

@@ -117,18 +117,15 @@ impl OldProject {
         if_revision: Option<u64>,
     ) -> Result<(), CliError> {
         let namespace = &prepared.named.namespace;
+        let stored = prepared.named.find(context).await?;
+        submit::expect_revision(if_revision, stored.map_or(0, |job| job.job_modify_index))?;
         create::provide_namespace(context, namespace).await?;
         for (done, old) in self.volumes.iter().enumerate() {
-            // It also refuses a job that the leader would refuse.
-            let (plan, _) = submit::plan(context, prepared, if_revision).await?;
-            let node = plan
-                .nodes
-                .get(&old.group)
-                .and_then(|nodes| nodes.get(&old.index.to_string()));
+            let node = submit::node_for_volume(context, prepared, &old.name, old.of_image.as_ref()).await?;
             let volume = NamedVolume {
                 name: old.name.clone(),
                 namespace: namespace.clone(),
-                node: node.cloned(),
+                node: Some(node),
             };
             if let Err(mut error) = self.copy(context, old, &volume).await {
                 let total = self.volumes.len();
