@@ -9,8 +9,8 @@ use super::backup_skips::backed_up_part;
 use super::data_claims::{NAMED_VOLUME, has_started, owner_of_claims, shared_volume, volumes_of};
 use crate::placement::constraints::resolve_target;
 use crate::{
-    Allocation, DataClaim, DataClaimKey, HostData, HostPathOrigin, JobRecord, JobSpec, NamespacedName, RestoredClaim,
-    TaskGroup, WorkId, WorkNode, WorkNodeStatus, WorkState, WrittenHostPath,
+    Allocation, DataClaim, HostData, HostPathOrigin, JobRecord, JobSpec, NamespacedName, RestoredClaim, TaskGroup,
+    WorkId, WorkNode, WorkNodeStatus, WorkState, WrittenHostPath,
 };
 
 /// The most instances of a group whose own paths are measured before its submission.
@@ -131,9 +131,9 @@ impl WorkState {
     fn data_sites<'a>(&'a self, job: &JobSpec, owner: &'a NamespacedName, group: &TaskGroup) -> Vec<DataSite<'a>> {
         let mut sites = Vec::new();
         for claim in self.claims_of(owner) {
-            let DataClaimKey { group: name, index, .. } = &claim.key;
-            if *name == group.name && !claim.provisional && (group.count == 0 || *index < group.count) {
-                let places = places_of(group, *index).into_iter();
+            let index = claim.key.index;
+            if claim.group_name() == group.name && !claim.provisional && (group.count == 0 || index < group.count) {
+                let places = places_of(group, index).into_iter();
                 sites.extend(
                     places
                         .filter(|place| claim.volumes.contains(place))

@@ -344,7 +344,9 @@ impl WorkState {
             format!(
                 "{:?} of the job {:?} uses the volume, and also has data on {} that cannot move ({path}); put that data \
                  into a volume first",
-                claim.key.group, claim.key.job.name, record.node_name
+                claim.group_name(),
+                claim.key.job.name,
+                record.node_name
             )
         } else if let Some(ActiveUser { version, position }) = users.into_iter().find(is_misfit) {
             format!(
