@@ -1,6 +1,4 @@
-//! The top-level `volumes` of a project, and the names of the volumes of its folders.
-
-use std::collections::BTreeMap;
+//! The top-level `volumes` of a project.
 
 use serde_json::Value;
 
@@ -65,12 +63,5 @@ impl ComposeModel {
             declared.push(DeclaredVolume::read(&self.name, key, &volume.section()));
         }
         declared
-    }
-
-    /// Returns the relative paths that its services mount, by the names of the volumes that they would become.
-    pub fn folder_volumes(&self) -> BTreeMap<String, &str> {
-        let relative = mount_sources(&self.tree).filter(|source| source.starts_with('.'));
-        let name = |source: &str| super::folders::volume_of_path(&self.name, "", source);
-        relative.map(|source| (name(source), source)).collect()
     }
 }

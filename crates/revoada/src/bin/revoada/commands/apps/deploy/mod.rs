@@ -139,7 +139,7 @@ pub async fn run(context: &CommandContext, arguments: &DeployArguments) -> Comma
         is_dry_run: *dry_run,
     };
     Box::pin(relative::plan(context, &mut prepared, options)).await?;
-    Box::pin(volumes.of_project(&mut prepared, &model, &folder)).await?;
+    Box::pin(volumes.of_project(&mut prepared, &model)).await?;
     Box::pin(arguments.large_paths.before_job(context, &prepared.job, *dry_run)).await?;
     if *dry_run {
         let planned = Box::pin(submit::submit(context, &prepared, None, true)).await?;

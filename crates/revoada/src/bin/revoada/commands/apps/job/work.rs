@@ -116,7 +116,7 @@ impl AppliedWork {
                     is_dry_run: arguments.dry_run,
                 };
                 Box::pin(relative::plan(context, &mut job, options)).await?;
-                Box::pin(volumes.of_project(&mut job, &model, &document.folder()?)).await?;
+                Box::pin(volumes.of_project(&mut job, &model)).await?;
                 work.steps.push(ApplyStep::Job(Box::new(job)));
             }
             match resource {

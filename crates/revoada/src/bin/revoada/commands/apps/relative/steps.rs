@@ -75,7 +75,8 @@ impl RelativeSteps {
         self.imports.push(import);
     }
 
-    pub(super) fn fills(&self, volume: &str) -> bool {
+    /// Returns true if an import fills a volume.
+    pub fn fills(&self, volume: &str) -> bool {
         self.imports.iter().any(|import| import.volume == volume)
     }
 

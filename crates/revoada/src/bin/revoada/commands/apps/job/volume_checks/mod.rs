@@ -73,26 +73,22 @@ pub struct VolumeChecks<'a> {
 }
 
 impl VolumeChecks<'_> {
-    /// Checks the job of a Compose project in `folder`, and notes in it what its submission has to import and to require.
-    pub async fn of_project(
-        &self,
-        prepared: &mut PreparedJob,
-        model: &ComposeModel,
-        folder: &Path,
-    ) -> Result<(), CliError> {
+    /// Checks the job of a Compose project, and notes in it what its submission has to import and to require.
+    pub async fn of_project(&self, prepared: &mut PreparedJob, model: &ComposeModel) -> Result<(), CliError> {
         let stored = StoredVolumes::read(self.context, &prepared.named, false).await?;
         Box::pin(self.provide_volumes(prepared, model, &stored)).await?;
 
         let (mounts, declared) = (VolumeMount::all_of(&prepared.job), model.declared_volumes());
-        // Any other volume stands for a relative path, and starts with its files.
-        let mut empty_folders = model.folder_volumes();
-        empty_folders.retain(|_, source| lacks_files(&folder.join(*source)));
         let starts_empty = |mount: &VolumeMount| match declared.iter().any(|volume| volume.name == mount.source) {
             true => !prepared
                 .old_project
                 .as_ref()
                 .is_some_and(|old| old.has_namesake_of(&mount.source)),
-            false => mount.is_per_replica() || empty_folders.contains_key(&mount.source),
+            // The volume of a relative path starts with its files.
+            false => match prepared.relative.folders.get(&mount.source) {
+                Some(folder) => lacks_files(&folder.path) && !prepared.relative_steps.fills(&mount.source),
+                None => mount.is_per_replica(),
+            },
         };
         let questions = self
             .ask_about_switches(&prepared.named, &mounts, &stored, starts_empty)
