@@ -80,6 +80,8 @@ impl WorkState {
             .find(|one| one.key.node == node && one.status == VolumeStatus::Active)
             .cloned();
         drop(named);
+        let grown_bytes = original.as_ref().and_then(|original| original.grown_mirror_bytes);
+        let size_bytes = options.size_bytes.max(grown_bytes.unwrap_or(0));
         let conversion = original.map(|original| VolumeConversion {
             original: key_aside(&original.key, id),
             former_users: self.allocations_using(&original).iter().map(|one| one.id).collect(),
@@ -90,7 +92,7 @@ impl WorkState {
         let mut mirror = MirroredVolume {
             volume,
             options,
-            record: MirrorRecord::new(id, options.size_bytes, options.min_copies),
+            record: MirrorRecord::new(id, size_bytes, options.min_copies),
             conversion,
             cluster_epoch: self.memory.mirrors.cluster_epoch,
             ..MirroredVolume::default()

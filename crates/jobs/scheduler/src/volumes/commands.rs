@@ -414,8 +414,14 @@ impl WorkState {
         let Some(old) = self.remove::<VolumeRecord>(from) else {
             return;
         };
+        let mirror = self.mirror_of(&old).filter(|_| !self.is_upgrading());
+        let grown = mirror.filter(|mirror| mirror.record.wanted_size_bytes > mirror.options.size_bytes);
+        let grown_mirror_bytes = grown
+            .map(|mirror| mirror.record.wanted_size_bytes)
+            .or(old.grown_mirror_bytes);
         self.retire_mirror_of(&old, to.id);
         self.put(VolumeRecord {
+            grown_mirror_bytes,
             key: VolumeKey {
                 node: to.id,
                 ..from.clone()

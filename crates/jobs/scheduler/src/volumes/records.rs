@@ -68,6 +68,9 @@ pub struct VolumeRecord {
     /// It was made from a claim in a restored snapshot, so it stays even if its node does not have the volume.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_from_snapshot: bool,
+    /// The size to which the mirrored volume had grown that it has replaced. Its files may need that when it is mirrored again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub grown_mirror_bytes: Option<u64>,
 }
 
 impl VolumeRecord {

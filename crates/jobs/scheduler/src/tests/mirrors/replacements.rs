@@ -155,6 +155,18 @@ fn without_a_running_job_an_import_is_mirrored_at_once_and_a_restore_at_the_next
     assert_eq!((restored.in_sync().len(), restored.hosts().len()), (2, 1));
 }
 
+#[test]
+fn a_grown_volume_that_is_restored_while_its_job_is_stopped_is_mirrored_again_with_that_size() {
+    let mut cluster = MirrorBench::with_database(3);
+    let (volume, size_bytes) = (key("data"), 3 * GIB);
+    cluster.run(command(MirrorCommand::Grow { volume, size_bytes }));
+    cluster.run(cluster.bench.state.stop_for_restore(&key("shop")).unwrap());
+    cluster.transfer(cluster.restore_command(cluster.writer()), SMALL);
+    cluster.run(cluster.bench.state.start_after_restore(&key("shop")).unwrap());
+    assert_eq!((cluster.in_sync().len(), cluster.hosts().len()), (2, 1));
+    assert_eq!(cluster.mirror().record.wanted_size_bytes, size_bytes);
+}
+
 impl MirrorBench {
     fn kept(&self) -> Arc<VolumeRecord> {
         let mut records = self.bench.state.all::<VolumeRecord>();
