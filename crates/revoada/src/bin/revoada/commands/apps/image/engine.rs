@@ -89,7 +89,7 @@ impl LocalEngine {
     }
 
     /// Returns the output of a question, or the reason why there is none.
-    pub async fn ask(&self, question: &[&str]) -> Result<String, String> {
+    async fn ask(&self, question: &[&str]) -> Result<String, String> {
         let answer = tokio::time::timeout(QUESTION_TIME, self.command().args(question).output()).await;
         match answer.map_err(|_| format!("no answer within {QUESTION_TIME:?}"))? {
             Ok(output) if output.status.success() => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),

@@ -3,47 +3,15 @@
 use std::path::{Path, PathBuf};
 
 use revoada_jobspec::compose::RelativeFolder;
-use serde::Deserialize;
 
 use crate::commands::apps::image::engine::LocalEngine;
+use crate::commands::apps::image::engine::volumes::LocalContainer;
 use crate::failure::CliError;
 
-/// The fields of `container inspect` that Docker and podman share.
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct LocalContainer {
-    name: String,
-    mounts: Option<Vec<LocalMount>>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct LocalMount {
-    #[serde(rename = "Source")]
-    source: PathBuf,
-    #[serde(rename = "RW")]
-    is_writable: bool,
-}
-
-/// Returns the running containers of an engine; none if that is not installed, or does not answer this user.
-async fn running(program: &Path) -> Option<Vec<LocalContainer>> {
-    let engine = LocalEngine::find(Some(program)).await.ok()?;
-    let ids = engine.ask(&["ps", "--quiet"]).await.ok()?;
-    if ids.trim().is_empty() {
-        return None;
-    }
-    let mut question = vec!["container", "inspect"];
-    question.extend(ids.split_whitespace());
-    serde_json::from_str(&engine.ask(&question).await.ok()?).ok()
-}
-
-impl LocalContainer {
-    /// Returns true if it may write a folder, or a part of that. A mount above the project, such as `/`, is no sign of that.
-    fn writes_to(&self, folder: &Path, project: &Path) -> bool {
-        let writable = self.mounts.iter().flatten().filter(|mount| mount.is_writable);
-        let mut sources = writable.map(|mount| real(&mount.source));
-        sources.any(|source| source.starts_with(folder) || (folder.starts_with(&source) && source.starts_with(project)))
-    }
+/// Returns true if a container may write a folder, or a part of that. A mount above the project, such as `/`, is no sign of that.
+fn writes_to(container: &LocalContainer, folder: &Path, project: &Path) -> bool {
+    let mut sources = container.written_paths.iter().map(|path| real(path));
+    sources.any(|source| source.starts_with(folder) || (folder.starts_with(&source) && source.starts_with(project)))
 }
 
 fn real(path: &Path) -> PathBuf {
@@ -52,14 +20,13 @@ fn real(path: &Path) -> PathBuf {
 
 /// Refuses a folder that a container of the chosen engine may write, or else one of Docker or podman.
 pub(super) async fn refuse(engine: Option<&Path>, project: &Path, folder: &RelativeFolder) -> Result<(), CliError> {
-    let programs = engine.map_or_else(|| vec![Path::new("docker"), Path::new("podman")], |chosen| vec![chosen]);
     let path = real(&folder.path);
-    for program in programs {
-        let containers = running(program).await.unwrap_or_default();
-        if let Some(writer) = containers.iter().find(|one| one.writes_to(&path, project)) {
-            let (name, source) = (writer.name.trim_start_matches('/'), &folder.source);
+    for engine in LocalEngine::all_that_answer(engine).await.engines {
+        let containers = engine.running_containers().await.unwrap_or_default();
+        if let Some(writer) = containers.iter().find(|one| writes_to(one, &path, project)) {
+            let (name, source) = (&writer.name, &folder.source);
             let message = format!("the container {name:?} of this machine writes to {source}, so that cannot be sent");
-            let hint = format!("stop it first, for example with `{} compose stop`", program.display());
+            let hint = format!("stop it first, for example with `{} compose stop`", engine.name());
             return Err(CliError::invalid(message).hint(hint));
         }
     }
@@ -83,8 +50,8 @@ mod tests {
             ("/", true, false),
         ] {
             let inspected = json!({"Name": "/web", "Mounts": [{"Source": source, "RW": is_writable}]});
-            let container: LocalContainer = serde_json::from_value(inspected).unwrap();
-            let writes = container.writes_to("/no/shop/data".as_ref(), "/no/shop".as_ref());
+            let container = LocalContainer::read(&inspected);
+            let writes = writes_to(&container, "/no/shop/data".as_ref(), "/no/shop".as_ref());
             assert_eq!(writes, expected, "{source}");
         }
     }

@@ -28,13 +28,16 @@ pub struct LocalContainer {
     pub labels: Value,
     /// The names of its volumes, by their paths in it.
     pub volumes: BTreeMap<PathBuf, String>,
+    /// The paths of this machine that it may write.
+    pub written_paths: Vec<PathBuf>,
 }
 
 impl LocalContainer {
     /// Reads an item of `container inspect`.
-    fn read(inspected: &Value) -> Self {
+    pub fn read(inspected: &Value) -> Self {
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let mounts = inspected["Mounts"].as_array().into_iter().flatten();
+        let writable = mounts.clone().filter(|mount| mount["RW"] == true);
         let volumes = mounts.filter(|mount| mount["Type"] == "volume");
         Self {
             name: text(&inspected["Name"]).trim_start_matches('/').to_owned(),
@@ -43,6 +46,7 @@ impl LocalContainer {
             volumes: volumes
                 .map(|mount| (PathBuf::from(text(&mount["Destination"])), text(&mount["Name"])))
                 .collect(),
+            written_paths: writable.map(|mount| PathBuf::from(text(&mount["Source"]))).collect(),
         }
     }
 }
@@ -103,7 +107,16 @@ impl LocalEngine {
 
     /// Returns the containers that a filter such as `volume=NAME` selects, stopped or not.
     pub async fn containers(&self, filter: &str) -> Result<Vec<LocalContainer>, CliError> {
-        let ids = self.list(&["ps", "--all", "--quiet", "--filter", filter]).await?;
+        self.listed_containers(&["ps", "--all", "--quiet", "--filter", filter])
+            .await
+    }
+
+    pub async fn running_containers(&self) -> Result<Vec<LocalContainer>, CliError> {
+        self.listed_containers(&["ps", "--quiet"]).await
+    }
+
+    async fn listed_containers(&self, question: &[&str]) -> Result<Vec<LocalContainer>, CliError> {
+        let ids = self.list(question).await?;
         let inspected = self.inspect("container", &ids).await?;
         Ok(inspected.iter().map(LocalContainer::read).collect())
     }

@@ -96,6 +96,7 @@ fn container(number: &str, one_off: &str, volumes: &[(&str, &str)]) -> LocalCont
             .iter()
             .map(|(path, name)| (PathBuf::from(*path), (*name).to_owned()))
             .collect(),
+        ..LocalContainer::default()
     }
 }
 
