@@ -27,9 +27,6 @@ pub struct OldVolume {
     pub name: String,
     /// Its name for the user, who does not know that of an anonymous volume.
     pub described: String,
-    /// A replica that mounts it.
-    pub group: String,
-    pub index: u32,
     pub of_image: Option<VolumeOfImage>,
 }
 
@@ -72,8 +69,6 @@ impl EngineContents {
             engine_name: engine_name.to_owned(),
             name: mount.volume_of(index),
             described,
-            group: mount.group.clone(),
-            index,
             of_image: None,
         };
         if is_declared && self.volumes.contains(&mount.source) {
@@ -115,8 +110,6 @@ impl EngineContents {
                     engine_name: engine_name.clone(),
                     name: of_image.name(),
                     described: describe(container, folder),
-                    group: of_image.group.clone(),
-                    index,
                     of_image: Some(of_image),
                 });
             }
