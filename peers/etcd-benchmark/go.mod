@@ -1,6 +1,6 @@
 module revoada.dev/peers/etcd-benchmark
 
-go 1.26
+go 1.27
 
 tool go.etcd.io/etcd/v3/tools/benchmark
 

@@ -1,5 +1,5 @@
 module revoada.dev/peers/etcd-e2e
 
-go 1.26.0
+go 1.27.0
 
 require go.etcd.io/etcd/tests/v3 v3.6.16

@@ -1,6 +1,6 @@
 module revoada.dev/peers/kubectl
 
-go 1.26.0
+go 1.27.0
 
 require (
 	k8s.io/client-go v0.35.12

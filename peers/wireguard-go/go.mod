@@ -1,6 +1,6 @@
 module revoada.dev/peers/wireguard-go
 
-go 1.26.0
+go 1.27.0
 
 tool golang.zx2c4.com/wireguard
 

@@ -59,8 +59,9 @@ pub fn profiles() -> String {
 /// # Errors
 /// [`FaultsFileError`], if the text cannot be parsed, extends an unknown profile, or has a number that is no rate.
 pub fn read_faults(name: &str, text: &str) -> Result<Faults, FaultsFileError> {
+    let options = serde_saphyr::options! { coerce_quoted_scalars: true };
     let file: revoada_sim::fleet::FaultsFile =
-        serde_saphyr::from_str(text).map_err(|source| FaultsFileError::Syntax {
+        serde_saphyr::from_str_with_options(text, options).map_err(|source| FaultsFileError::Syntax {
             name: name.to_owned(),
             what: first_line(&source),
         })?;

@@ -137,7 +137,7 @@ impl ModelLog {
             if !is_late && reports.iter().any(is_failing) {
                 return;
             }
-            if record.accept_loss(&reports, Some(chosen).filter(|_| !is_late)).is_err() {
+            if record.accept_loss(&reports, (!is_late).then_some(chosen)).is_err() {
                 return;
             }
             self.world.fills_disks = false;

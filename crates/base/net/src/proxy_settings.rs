@@ -115,12 +115,10 @@ impl ProxySettings {
             return None;
         }
         let origin: Uri = url.origin().parse().ok()?;
-        let matched = |exempt: &str| Matcher::builder().all(value).no(exempt).build().intercept(&origin);
-        // The matcher ignores a value that it cannot parse, and the request would bypass the proxy.
-        if matched("").is_none() {
+        let Ok(matcher) = Matcher::builder().all(value).no(&self.exempt).build_strict() else {
             return Some(Err(InvalidProxy { variable }));
-        }
-        let proxy = matched(&self.exempt)?;
+        };
+        let proxy = matcher.intercept(&origin)?;
         let server = WebUrl::of(proxy.uri()).map(|url| ProxyServer {
             url,
             authorization: proxy.basic_auth().cloned(),

@@ -31,7 +31,7 @@ use rustls::{
 };
 
 use self::certificate::readable;
-pub use self::provider::provider;
+pub use self::provider::{provider, ring_provider};
 use self::reloading::ReloadingValue;
 use self::revocation::ReloadingRevocations;
 use self::roots_file::ReloadingRoots;

@@ -124,7 +124,7 @@ impl EtcdFollower {
     }
 
     /// Follows etcd until the task is aborted.
-    pub(super) async fn run(mut self) -> Infallible {
+    pub(super) async fn run(mut self) -> ! {
         let mut backoff = Backoff::new(RETRY_PAUSE, RETRY_PAUSE_MAX);
         // The attempt before failed, too.
         let mut again = false;

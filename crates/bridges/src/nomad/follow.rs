@@ -112,11 +112,11 @@ impl FollowedNomad {
     }
 
     /// Follows Nomad until the task is aborted.
-    pub(super) async fn run(&self) -> Infallible {
+    pub(super) async fn run(&self) -> ! {
         tokio::join!(self.follow_lists(), self.follow_events()).0
     }
 
-    async fn follow_lists(&self) -> Infallible {
+    async fn follow_lists(&self) -> ! {
         let mut backoff = Backoff::new(RETRY_PAUSE, RETRY_PAUSE_MAX);
         loop {
             let Err(broken) = self.lists(&mut backoff).await;
@@ -480,7 +480,7 @@ impl FollowedNomad {
     }
 
     /// Reads each job that an event names, while there is an event stream.
-    async fn follow_events(&self) -> Infallible {
+    async fn follow_events(&self) -> ! {
         let mut backoff = Backoff::new(RETRY_PAUSE, RETRY_PAUSE_MAX);
         loop {
             if let Ok(NomadResponseStream {

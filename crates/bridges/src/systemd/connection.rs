@@ -109,7 +109,7 @@ impl SystemdBridgeState {
         let one_less = |reloads: usize| reloads.checked_sub(1);
         let counted = self
             .own_reloads
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_less);
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, one_less);
         counted.is_ok()
     }
 }

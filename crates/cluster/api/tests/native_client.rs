@@ -461,7 +461,7 @@ async fn over_tls_the_node_shows_a_certificate_and_the_caller_a_token() {
     let (certificate, ca_file) = authority("ca.pem");
     let (_, strange_ca_file) = authority("strange.pem");
     let key = rustls::pki_types::PrivatePkcs8KeyDer::from(certificate.signing_key.serialize_der());
-    let config = rustls::ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+    let config = rustls::ServerConfig::builder_with_provider(Arc::new(revoada_net::tls::ring_provider()))
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_no_client_auth()

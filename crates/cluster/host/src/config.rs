@@ -184,7 +184,9 @@ impl NodeConfig {
             what,
         };
         let text = revoada_core::resource::decode_text(&bytes).map_err(|error| invalid(error.to_string()))?;
-        let config: Self = serde_saphyr::from_str(&text)
+        // Tools that generate such files quote numbers and booleans.
+        let options = serde_saphyr::options! { coerce_quoted_scalars: true };
+        let config: Self = serde_saphyr::from_str_with_options(&text, options)
             .map_err(|error| invalid(error.to_string().trim_start_matches("error: ").to_owned()))?;
         Ok(config.relative_to(path.parent().unwrap_or(Path::new(""))))
     }

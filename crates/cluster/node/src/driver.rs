@@ -299,8 +299,7 @@ impl<R: Runtime> RoleDriver<R> {
                     },
                     since_ms: at(lost_since.unwrap_or(peer.since)),
                     excused: peer.facts.by_operator,
-                    location: Some(location)
-                        .filter(|_| lost_since.is_none() && peer.membership == MemberLiveness::Alive),
+                    location: (lost_since.is_none() && peer.membership == MemberLiveness::Alive).then_some(location),
                     log_went_back: lost_since.is_some(),
                     lacks_programs: payloads::lacks_any(&peer.facts.programs),
                 };

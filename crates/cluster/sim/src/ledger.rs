@@ -200,7 +200,7 @@ impl CommittedHistory {
             None => (1, KeyspaceContents::new()),
         };
         if start >= revision {
-            return Some(whole).filter(|_| start == revision || revision == 1);
+            return (start == revision || revision == 1).then_some(whole);
         }
         // Each revision has a change: if one is missing, the state is unknown.
         let known = self.changes.range(start + 1..=revision).count() as u64;

@@ -4,7 +4,6 @@
 //! labels, and the driver needs no special case. After a crash of the node, its remains are those of any unknown allocation.
 //! Rejected: a second container in the allocation itself, which would receive the service's connections, and die with it.
 
-use std::convert::Infallible;
 use std::future::pending;
 use std::sync::Arc;
 
@@ -98,7 +97,7 @@ pub(crate) struct OneOffContainer {
 
 impl OneOffContainer {
     /// Keeps its way to the services of its networks.
-    pub async fn keep_network(&self) -> Infallible {
+    pub async fn keep_network(&self) -> ! {
         if let Some(network) = &self.network {
             network.keep(&self.of, &watch::Sender::default()).await;
         }

@@ -255,7 +255,7 @@ pub(super) fn is_certified(pem: &str, authorities: &str, count: usize, now: Syst
     let judged = || {
         let mut authorities = tls::certificates_in(authorities).ok()?;
         authorities.truncate(count);
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(revoada_net::tls::ring_provider());
         let clients = WebPkiClientVerifier::builder_with_provider(tls::roots(authorities).ok()?, provider);
         let shown = CertificateDer::from_pem_slice(pem.as_bytes()).ok()?;
         let now = UnixTime::since_unix_epoch(now.duration_since(SystemTime::UNIX_EPOCH).ok()?);
@@ -360,7 +360,7 @@ mod tests {
         roots
             .add(CertificateDer::from_pem_slice(keys.cluster.cert.as_bytes()).unwrap())
             .unwrap();
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(revoada_net::tls::ring_provider());
         let clients = WebPkiClientVerifier::builder_with_provider(roots.clone().into(), provider.clone());
         let clients = clients.build().unwrap();
         let servers = rustls::client::WebPkiServerVerifier::builder_with_provider(roots.into(), provider);

@@ -116,11 +116,11 @@ fn ndp(own: MacAddress, source: Ipv6Addr, group: Ipv6Addr, mut message: Vec<u8>)
 
 /// Returns the Internet checksum (RFC 1071) of an even number of bytes.
 fn checksum(bytes: &[u8]) -> u16 {
-    let add = |sum: u16, word: &[u8]| {
-        let (sum, carry) = sum.overflowing_add(u16::from_be_bytes([word[0], word[1]]));
+    let add = |sum: u16, word: &[u8; 2]| {
+        let (sum, carry) = sum.overflowing_add(u16::from_be_bytes(*word));
         sum + u16::from(carry)
     };
-    !bytes.chunks_exact(2).fold(0, add)
+    !bytes.as_chunks().0.iter().fold(0, add)
 }
 
 #[cfg(test)]

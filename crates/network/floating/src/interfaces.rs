@@ -3,9 +3,9 @@
 use std::io;
 use std::net::IpAddr;
 
-use futures::TryStreamExt as _;
+use futures::{FutureExt as _, TryStreamExt as _};
 use rtnetlink::Handle;
-use rtnetlink::packet_route::address::{AddressAttribute, AddressHeaderFlags, AddressMessage, CacheInfo};
+use rtnetlink::packet_route::address::{AddressAttribute, AddressCacheInfo, AddressHeaderFlags, AddressMessage};
 use rtnetlink::packet_route::link::{LinkAttribute, LinkFlags, LinkLayerType};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -75,12 +75,13 @@ fn parse_address(message: &AddressMessage) -> Option<InterfaceAddress> {
 impl Netlink {
     pub fn open() -> io::Result<Self> {
         let (connection, handle, _) = rtnetlink::new_connection()?;
-        let _connection = AbortOnDropHandle::new(tokio::spawn(connection));
+        // Requests report a connection that has failed.
+        let _connection = AbortOnDropHandle::new(tokio::spawn(connection.map(drop)));
         Ok(Self { handle, _connection })
     }
 
     pub async fn addresses(&self) -> io::Result<Vec<InterfaceAddress>> {
-        let messages = self.handle.address().get().execute().try_collect::<Vec<_>>().await;
+        let messages = self.handle.address().dump().execute().try_collect::<Vec<_>>().await;
         Ok(messages.map_err(io_error)?.iter().filter_map(parse_address).collect())
     }
 
@@ -88,14 +89,14 @@ impl Netlink {
         let messages = self
             .handle
             .link()
-            .get()
-            .match_index(index)
+            .dump()
+            .match_ifindex(index)
             .execute()
             .try_collect::<Vec<_>>()
             .await;
         let message = messages.map_err(io_error)?.pop().ok_or(io::ErrorKind::NotFound)?;
         let flags = message.header.flags;
-        let has_arp = message.header.link_layer_type == LinkLayerType::Ether && !flags.contains(LinkFlags::Noarp);
+        let has_arp = message.header.link_layer_type == LinkLayerType::Ether && !flags.contains(LinkFlags::NoArp);
         let mut interface = Interface {
             index,
             name: String::new(),
@@ -117,17 +118,13 @@ impl Netlink {
     /// The kernel must not choose it as the source of the machine's own connections, or the node would take it for its own
     /// address. With IPv4 it has no subnet, and with IPv6 it is deprecated.
     pub async fn renew(&self, interface: u32, address: IpAddr) -> io::Result<()> {
-        let mut request = self
-            .handle
-            .address()
-            .add(interface, address, bits_of(address))
-            .replace();
-        let (message, mut times) = (request.message_mut(), CacheInfo::default());
+        let mut request = self.handle.address().replace_ip(interface, address, bits_of(address));
+        let (message, mut times) = (request.message_mut(), AddressCacheInfo::default());
         times.ifa_valid = LIFETIME_SECONDS;
         match address {
             IpAddr::V4(_) => times.ifa_preferred = LIFETIME_SECONDS,
             // Detecting duplicates would take a second, and fail while the former owner still has the address.
-            IpAddr::V6(_) => message.header.flags = AddressHeaderFlags::Nodad,
+            IpAddr::V6(_) => message.header.flags = AddressHeaderFlags::NoDad,
         }
         message.attributes.push(AddressAttribute::CacheInfo(times));
         request.execute().await.map_err(io_error)
@@ -135,12 +132,7 @@ impl Netlink {
 
     /// Deletes the floating address.
     pub async fn remove(&self, interface: u32, address: IpAddr) -> io::Result<()> {
-        let message = self
-            .handle
-            .address()
-            .add(interface, address, bits_of(address))
-            .message_mut()
-            .clone();
-        self.handle.address().del(message).execute().await.map_err(io_error)
+        let request = self.handle.address().del_ip(interface, address, bits_of(address));
+        request.execute().await.map_err(io_error)
     }
 }

@@ -38,7 +38,7 @@ fn test_name() -> String {
 fn in_namespaces(test: impl AsyncFnOnce(&Wire)) {
     let probe = "ip netns add probe; nsenter --net=/run/netns/probe ip link add type veth";
     if let Some(folder) = std::env::var_os(KEEPER_FOLDER) {
-        keeper_main(&[folder]);
+        let _exit_code = keeper_main(&[folder]);
     } else if std::env::var_os(IS_INSIDE).is_some() {
         let wire = Wire::with(LAYOUT).unwrap();
         let client = wire.network();

@@ -151,7 +151,7 @@ impl IngressNode {
         api: &dyn KubernetesApi,
         leader: &IngressLeader,
         options: &KubernetesTrafficOptions,
-    ) -> Infallible {
+    ) -> ! {
         let (mut followed, mut published) = (leader.followed.subscribe(), leader.published.subscribe());
         let mut warned = BTreeMap::new();
         loop {
@@ -199,7 +199,7 @@ async fn watch_objects(
     leader: &IngressLeader,
     options: &KubernetesTrafficOptions,
     is_enabled: bool,
-) -> Infallible {
+) -> ! {
     let kinds = ObjectKind::needed(options, is_enabled);
     let mut watches = Vec::new();
     for kind in kinds.iter().copied() {

@@ -14,7 +14,6 @@ mod supervisor;
 mod tests;
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -50,14 +49,14 @@ impl IngressServing {
     }
 
     /// Keeps the process running, and its way to the containers open. Dropping the future leaves both as they are.
-    pub async fn run(&self, agent: NodeAgent) -> Infallible {
+    pub async fn run(&self, agent: NodeAgent) -> ! {
         tokio::select! {
             never = Supervisor::new(&self.0).run() => never,
             never = self.keep_network(&agent) => never,
         }
     }
 
-    async fn keep_network(&self, agent: &NodeAgent) -> Infallible {
+    async fn keep_network(&self, agent: &NodeAgent) -> ! {
         let (mut status, folder) = (self.status(), self.0.folder.network());
         loop {
             // The supervisor makes the folder before it starts a process. The sender lives as long as `self`.

@@ -88,7 +88,7 @@ impl Relay {
 
     /// Chooses a trusted node for an untrusted one. After a failure, the next stream probably gets another.
     fn forwarder(&self) -> Option<NodeId> {
-        let trusted = Some(self.node.roster.trusted()).filter(|_| !self.node.is_trusted)?;
+        let trusted = (!self.node.is_trusted).then(|| self.node.roster.trusted())?;
         let index = insecure_random_u64().checked_rem(trusted.len() as u64)?;
         trusted.get(index as usize).copied()
     }

@@ -79,7 +79,7 @@ async fn a_slow_follower_is_waited_for_and_fills_nobodys_memory() {
         let (endpoint, written) = (cluster.nodes[leader].endpoint(), written.clone());
         writers.spawn(async move {
             let client = FramedClient::connect(endpoint, ClientOptions::default()).await.unwrap();
-            for number in 0.. {
+            for number in 0..u64::MAX {
                 let content = format!("{number} {}", "x".repeat(CONTENT_BYTES));
                 client
                     .apply(config_map(&format!("large-{writer}"), &content))

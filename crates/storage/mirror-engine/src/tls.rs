@@ -51,7 +51,7 @@ impl TlsIdentity {
         let signer = ring::sign::any_eddsa_type(&PrivatePkcs8KeyDer::from(key_pkcs8))?;
         let public_key = signer.public_key().map(|key| CertificateDer::from(key.to_vec()));
         let key = Arc::new(CertifiedKey::new(Vec::from_iter(public_key), signer));
-        let mut provider = ring::default_provider();
+        let mut provider = revoada_net::tls::ring_provider();
         // AES-128 is the fastest where the processor has instructions for it, and ChaCha20 elsewhere.
         let fastest = if has_aes_instructions() {
             ring::cipher_suite::TLS13_AES_128_GCM_SHA256

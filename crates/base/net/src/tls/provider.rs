@@ -60,7 +60,7 @@ type Algorithms = Vec<&'static dyn SignatureVerificationAlgorithm>;
 
 /// Signatures of certificates.
 static OF_CERTIFICATES: LazyLock<Vec<SignatureOfEitherVersion>> = LazyLock::new(|| {
-    let of_ring = ring::default_provider().signature_verification_algorithms.all;
+    let of_ring = ring_provider().signature_verification_algorithms.all;
     let of_p521: [&dyn SignatureVerificationAlgorithm; 3] = [&P521_SHA512, &P521_SHA384, &P521_SHA256];
     of_ring
         .iter()
@@ -79,7 +79,7 @@ static ALL: LazyLock<Algorithms> = LazyLock::new(|| {
 /// Signatures of handshakes. A scheme of TLS 1.2 fixes the digest and not the curve (RFC 8422 §5.1.1), and one of TLS 1.3
 /// uses the first algorithm.
 static OF_HANDSHAKES: LazyLock<Vec<(SignatureScheme, Algorithms)>> = LazyLock::new(|| {
-    let of_ring = ring::default_provider().signature_verification_algorithms.mapping;
+    let of_ring = ring_provider().signature_verification_algorithms.mapping;
     let mut schemes: Vec<_> = of_ring
         .iter()
         .map(|(scheme, algorithms)| (*scheme, algorithms.to_vec()))
@@ -108,7 +108,7 @@ struct KeysOfEveryKind;
 
 impl KeyProvider for KeysOfEveryKind {
     fn load_private_key(&self, key: PrivateKeyDer<'static>) -> Result<Arc<dyn SigningKey>, rustls::Error> {
-        let of_ring = ring::default_provider().key_provider.load_private_key(key.clone_key());
+        let of_ring = ring_provider().key_provider.load_private_key(key.clone_key());
         of_ring.or_else(|error| match p521::SecretKey::from_der(key.secret_der()) {
             Ok(key) => Ok(Arc::new(P521Key(Arc::new(key.into())))),
             Err(_) => Err(error),
@@ -147,6 +147,15 @@ impl Signer for P521Key {
     }
 }
 
+/// Returns ring's cryptography as it is, for connections between nodes.
+#[expect(
+    deprecated,
+    reason = "ring has no post-quantum key exchange, but aws-lc would add a second cryptographic library and its build tools"
+)]
+pub fn ring_provider() -> CryptoProvider {
+    ring::default_provider()
+}
+
 /// Returns the cryptography for TLS connections by certificates.
 pub fn provider() -> CryptoProvider {
     CryptoProvider {
@@ -155,6 +164,6 @@ pub fn provider() -> CryptoProvider {
             mapping: &MAPPING,
         },
         key_provider: &KeysOfEveryKind,
-        ..ring::default_provider()
+        ..ring_provider()
     }
 }

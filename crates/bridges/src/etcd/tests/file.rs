@@ -1,5 +1,3 @@
-use std::io::Write as _;
-
 use proptest::prelude::*;
 use revoada_core::keyspace::EntryNumbers;
 use revoada_store::read_snapshot;

@@ -1,5 +1,5 @@
 use std::collections::BTreeSet;
-use std::io::{BufReader, Seek as _, SeekFrom, Write as _};
+use std::io::{BufReader, Seek as _, SeekFrom};
 use std::time::Duration;
 
 use revoada_core::snapshot::{SnapshotHeader, SnapshotWriter};

@@ -36,7 +36,7 @@ fn certified(key: &NodeKey) -> Result<Arc<CertifiedKey>, Error> {
 
 /// Builds the configuration of a node's listener for the given protocols (ALPN, RFC 7301).
 pub(super) fn server(key: &NodeKey, protocols: &[&[u8]]) -> Result<Arc<ServerConfig>, Error> {
-    let provider = Arc::new(ring::default_provider());
+    let provider = Arc::new(revoada_net::tls::ring_provider());
     let mut config = ServerConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .with_client_cert_verifier(Arc::new(AnyNode(provider)))
@@ -49,7 +49,7 @@ pub(super) fn server(key: &NodeKey, protocols: &[&[u8]]) -> Result<Arc<ServerCon
 
 /// Builds the configuration for connections to other nodes for one protocol.
 pub(super) fn client(key: &NodeKey, protocol: &[u8]) -> Result<Arc<ClientConfig>, Error> {
-    let provider = Arc::new(ring::default_provider());
+    let provider = Arc::new(revoada_net::tls::ring_provider());
     let mut config = ClientConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .dangerous()

@@ -179,7 +179,7 @@ impl CopyKeeper<'_> {
     }
 
     /// Tells waiting tasks if the mount waits for copies. Runs until it is dropped.
-    async fn explain_wait(&self) -> Infallible {
+    async fn explain_wait(&self) -> ! {
         let is_waiting = |observed: &ObservedEngine| {
             let role = observed.status.as_ref().map(|status| status.report.role);
             role == Some(CopyRole::WaitingForCopies)

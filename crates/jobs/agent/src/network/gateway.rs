@@ -3,7 +3,6 @@
 //! The [`lender`] has the node's gateway address, and makes sockets with it. Replicas without an address, and all
 //! replicas on a machine that cannot run the lender, are reached through the agent's proxy.
 
-use std::convert::Infallible;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
@@ -104,15 +103,15 @@ impl NodeGateway {
                 }
             };
             tokio::select! {
-                never = self.keep_lender(order.as_ref()) => match never {},
+                never = self.keep_lender(order.as_ref()) => never,
                 () = changed => {}
             }
         }
     }
 
-    async fn keep_lender(&self, order: Option<&LenderOrder>) -> Infallible {
+    async fn keep_lender(&self, order: Option<&LenderOrder>) -> ! {
         let Some(order @ LenderOrder::Lend { device, .. }) = order else {
-            return std::future::pending().await;
+            std::future::pending::<!>().await
         };
         let (mut pauses, mut has_warned) = (RETRY, false);
         loop {
@@ -152,7 +151,7 @@ impl NodeGateway {
 
 impl NodeGateway {
     /// Lends sockets and relays connections to the ingress, in `folder`. Dropping the future ends only the relay.
-    pub async fn serve_ingress(self: Arc<Self>, folder: &Path) -> Infallible {
+    pub async fn serve_ingress(self: Arc<Self>, folder: &Path) -> ! {
         self.ingress_socket
             .send_replace(Some(folder.join(INGRESS_LENDER_SOCKET)));
         let mut pauses = RETRY;

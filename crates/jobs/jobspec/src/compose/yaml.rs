@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
-use serde_saphyr::granit_parser::{ErrorKind, Event, Parser, ScalarStyle, StrInput, Tag};
+use serde_saphyr::granit_parser::{ErrorKind, Event, Parser, StrInput, Tag};
 
 use super::limits::{DEPTH_MAX, EXPANDED_BYTES_MAX, FILE_BYTES_MAX};
 
@@ -68,7 +68,7 @@ impl<'a> ComposeYamlReader<'a> {
         let mut documents = Vec::new();
         loop {
             match self.next()? {
-                Event::StreamEnd => return Ok(documents),
+                Event::StreamEnd { .. } => return Ok(documents),
                 event => documents.extend(Some(self.node(event, 0)?).filter(|document| !document.is_null())),
             }
         }
@@ -90,7 +90,7 @@ impl<'a> ComposeYamlReader<'a> {
                     }
                     return Err(self.refuse(&format!("invalid YAML: {}", error.info())));
                 }
-                None => return Ok(Event::StreamEnd),
+                None => return Ok(Event::stream_end()),
             }
         }
     }
@@ -108,15 +108,25 @@ impl<'a> ComposeYamlReader<'a> {
         self.spend(VALUE_BYTES)?;
         self.check_depth(depth)?;
         let (mark, value, anchor) = match event {
-            Event::Scalar(text, style, anchor, tag) => {
+            Event::Scalar {
+                value: text,
+                style,
+                anchor_id: anchor,
+                tag,
+                ..
+            } => {
                 self.spend(text.len())?;
-                let is_null = style == ScalarStyle::Plain && matches!(&*text, "" | "~" | "null" | "Null" | "NULL");
+                let is_null = style.is_plain() && matches!(&*text, "" | "~" | "null" | "Null" | "NULL");
                 let value = if is_null { Value::Null } else { text.into() };
                 (self.mark_of(tag.as_deref())?, value, anchor)
             }
-            Event::SequenceStart(_, anchor, tag) => (self.mark_of(tag.as_deref())?, self.sequence(depth)?, anchor),
-            Event::MappingStart(_, anchor, tag) => (self.mark_of(tag.as_deref())?, self.mapping(depth)?, anchor),
-            Event::Alias(id) => return self.alias(id, depth),
+            Event::SequenceStart {
+                anchor_id: anchor, tag, ..
+            } => (self.mark_of(tag.as_deref())?, self.sequence(depth)?, anchor),
+            Event::MappingStart {
+                anchor_id: anchor, tag, ..
+            } => (self.mark_of(tag.as_deref())?, self.mapping(depth)?, anchor),
+            Event::Alias { anchor_id: id, .. } => return self.alias(id, depth),
             _ => return Err(self.refuse("a value is expected")),
         };
         let value = match mark {
@@ -161,7 +171,7 @@ impl<'a> ComposeYamlReader<'a> {
         let mut items = Vec::new();
         loop {
             match self.next()? {
-                Event::SequenceEnd => return Ok(Value::Array(items)),
+                Event::SequenceEnd { .. } => return Ok(Value::Array(items)),
                 event => items.push(self.node(event, depth + 1)?),
             }
         }
@@ -172,7 +182,7 @@ impl<'a> ComposeYamlReader<'a> {
         let (mut own, mut merged) = (Map::new(), Vec::new());
         loop {
             let key = match self.next()? {
-                Event::MappingEnd => break,
+                Event::MappingEnd { .. } => break,
                 event => self.node(event, depth + 1)?,
             };
             let Value::String(key) = key else {
@@ -204,14 +214,14 @@ impl<'a> ComposeYamlReader<'a> {
 const fn is_content(event: &Event<'_>) -> bool {
     matches!(
         event,
-        Event::StreamEnd
-            | Event::Alias(_)
-            | Event::UnresolvedAlias(_)
-            | Event::Scalar(..)
-            | Event::SequenceStart(..)
-            | Event::SequenceEnd
-            | Event::MappingStart(..)
-            | Event::MappingEnd
+        Event::StreamEnd { .. }
+            | Event::Alias { .. }
+            | Event::UnresolvedAlias { .. }
+            | Event::Scalar { .. }
+            | Event::SequenceStart { .. }
+            | Event::SequenceEnd { .. }
+            | Event::MappingStart { .. }
+            | Event::MappingEnd { .. }
     )
 }
 

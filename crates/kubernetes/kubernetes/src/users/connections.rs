@@ -171,7 +171,7 @@ mod tests {
     #[tokio::test]
     async fn the_label_is_found_in_a_hello_that_arrives_in_parts_and_stays_unread() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+        let config = ClientConfig::builder_with_provider(Arc::new(revoada_net::tls::ring_provider()));
         let config = config.with_safe_default_protocol_versions().unwrap();
         let config = Arc::new(
             config

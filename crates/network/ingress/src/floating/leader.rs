@@ -163,7 +163,7 @@ impl FloatingMember {
         }
     }
 
-    async fn call_nodes(&self, news: &watch::Sender<()>) -> Infallible {
+    async fn call_nodes(&self, news: &watch::Sender<()>) -> ! {
         let (mut links, mut linked) = (FuturesUnordered::new(), BTreeSet::new());
         loop {
             let new = self
@@ -231,7 +231,7 @@ impl FloatingMember {
     }
 
     /// Finds out whether a silent owner's machine still serves the address, as it does while only the node's process restarts.
-    async fn try_address(&self) -> Infallible {
+    async fn try_address(&self) -> ! {
         // The first result is there when the silence begins to count.
         let silent_owner = |term: &FloatingTerm| {
             let owner = term

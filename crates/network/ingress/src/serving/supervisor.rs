@@ -5,7 +5,6 @@
 //! the socket's queue. Every step can be repeated, so a node may end at any point.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::fs;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -68,7 +67,7 @@ impl<'a> Supervisor<'a> {
         }
     }
 
-    pub async fn run(mut self) -> Infallible {
+    pub async fn run(mut self) -> ! {
         let mut wanted = self.state.wanted.subscribe();
         loop {
             let is_enabled = wanted.borrow_and_update().table.is_some();

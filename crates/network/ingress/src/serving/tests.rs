@@ -20,7 +20,7 @@ const FOLDER_VARIABLE: &str = "INGRESS_NETWORK_FOLDER";
 #[ignore = "on demand: the other tests start it as their ingress process"]
 fn ingress_process() {
     if let Some(folder) = std::env::var_os(FOLDER_VARIABLE) {
-        revoada_proxy::process_main(folder.as_ref());
+        let _exit_code = revoada_proxy::process_main(folder.as_ref());
     }
 }
 
@@ -40,7 +40,7 @@ fn program(folder: &Path, name: &str) -> PathBuf {
 /// A node's process. Dropping it is that process's end.
 struct TestNode {
     serving: IngressServing,
-    supervisor: AbortOnDropHandle<Infallible>,
+    supervisor: AbortOnDropHandle<!>,
 }
 
 impl TestNode {

@@ -101,8 +101,8 @@ impl JoinedPacket {
         (virtio[0], virtio[1]) = (NEEDS_CHECKSUM, GSO_TCP);
         let checksum_offset = at::TCP_CHECKSUM - IP_HEADER_BYTES;
         let numbers = [self.headers_bytes, self.payload_bytes, IP_HEADER_BYTES, checksum_offset];
-        for (field, number) in virtio[2..].chunks_exact_mut(2).zip(numbers) {
-            field.copy_from_slice(&(number as u16).to_ne_bytes());
+        for (field, number) in virtio[2..].as_chunks_mut().0.iter_mut().zip(numbers) {
+            *field = (number as u16).to_ne_bytes();
         }
     }
 }

@@ -222,7 +222,7 @@ impl CommandContext {
             return Err(CliError::invalid("this command acts on the node of this machine")
                 .hint("use --dir DIR instead of --endpoint or a context"));
         }
-        MachineFolders::of(Some(&*self.dir).filter(|_| self.is_dir_given))
+        MachineFolders::of(self.is_dir_given.then_some(&*self.dir))
     }
 
     /// Returns true if commands talk to the node of this machine, and that is an untrusted one.

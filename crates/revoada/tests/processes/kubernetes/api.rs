@@ -51,7 +51,7 @@ impl Api {
     pub fn new(port: u16, token: &str, certificate: &Path) -> Self {
         let mut roots = rustls::RootCertStore::empty();
         roots.add(CertificateDer::from_pem_file(certificate).unwrap()).unwrap();
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(revoada_net::tls::ring_provider());
         let config = rustls::ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .unwrap()
@@ -79,7 +79,7 @@ impl Api {
             roots.add(authority.unwrap()).unwrap();
         }
         let token = user["token"].as_str().map(str::to_owned);
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(revoada_net::tls::ring_provider());
         let tls = rustls::ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .unwrap()

@@ -22,7 +22,7 @@ pub async fn mesh_tls(address: SocketAddr, key: &NodeKey, protocol: &[u8]) -> Tl
     let signer = ring::sign::any_eddsa_type(&PrivatePkcs8KeyDer::from(key.to_pkcs8_der().to_vec())).unwrap();
     let spki = CertificateDer::from([&ED25519_SPKI_PREFIX[..], key.id().as_bytes()].concat());
     let shown = Arc::new(CertifiedKey::new(vec![spki], signer));
-    let mut config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let mut config = ClientConfig::builder_with_provider(Arc::new(revoada_net::tls::ring_provider()))
         .with_protocol_versions(&[&rustls::version::TLS13])
         .unwrap()
         .dangerous()

@@ -3,8 +3,6 @@
 //! A claim is a hint that its node renews. A wrong clock or a lost renewal costs a second download and nothing else.
 //! Rejected: all downloads on the leader, whose uplink and disk would then limit the whole cluster.
 
-use std::convert::Infallible;
-
 use bytes::Bytes;
 use revoada_content::{BlobInfo, ContentError, ImageDigest, SharedRecord};
 
@@ -62,7 +60,7 @@ impl DownloadClaim {
     }
 
     /// Renews the claim until it is dropped.
-    pub async fn renew(&self) -> Infallible {
+    pub async fn renew(&self) -> ! {
         loop {
             tokio::time::sleep(CLAIM_RENEWED_EVERY).await;
             self.replace(Some(encode(&self.id, (self.pull.node.clock_ms)()))).await;

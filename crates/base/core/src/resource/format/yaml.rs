@@ -54,14 +54,20 @@ pub(crate) fn compare(
 fn read_noting(mut reader: YamlReader<'_>) -> Result<Option<ComparedYaml>, ManifestFault> {
     loop {
         match reader.next()? {
-            (Event::StreamEnd, _) => return Ok(None),
-            (Event::DocumentStart(..), _) => break,
+            (Event::StreamEnd { .. }, _) => return Ok(None),
+            (Event::DocumentStart { .. }, _) => break,
             _ => {}
         }
     }
     let (event, span) = reader.next()?;
     // An empty document is a null without a place in the text.
-    if let Event::Scalar(text, ScalarStyle::Plain, 0, None) = &event
+    if let Event::Scalar {
+        value: text,
+        style: ScalarStyle::Plain { .. },
+        anchor_id: 0,
+        tag: None,
+        ..
+    } = &event
         && text.is_empty()
         && span.is_empty()
     {
@@ -70,13 +76,13 @@ fn read_noting(mut reader: YamlReader<'_>) -> Result<Option<ComparedYaml>, Manif
     let value = reader.node(event, span, 0)?.value;
     loop {
         match reader.next()? {
-            (Event::StreamEnd, _) => {
+            (Event::StreamEnd { .. }, _) => {
                 return Ok(Some(ComparedYaml {
                     content: value,
                     differences: reader.differences.unwrap_or_default(),
                 }));
             }
-            (Event::DocumentStart(..), span) => return Err(ManifestRefusal::SeveralDocuments.at(offset(&span))),
+            (Event::DocumentStart { .. }, span) => return Err(ManifestRefusal::SeveralDocuments.at(offset(&span))),
             _ => {}
         }
     }
@@ -131,7 +137,7 @@ impl<'a> YamlReader<'a> {
             Some(Ok(event)) => Ok(event),
             Some(Err(error)) => Err(refused(&error)),
             // The parser ends with `StreamEnd`, after which this is not called.
-            None => Ok((Event::StreamEnd, Span::default())),
+            None => Ok((Event::stream_end(), Span::default())),
         }
     }
 
@@ -151,20 +157,30 @@ impl<'a> YamlReader<'a> {
         let at = offset(&span);
         self.meter.value().map_err(|refusal| refusal.at(at))?;
         let (node, anchor) = match event {
-            Event::Scalar(text, style, anchor, tag) => {
+            Event::Scalar {
+                value: text,
+                style,
+                anchor_id: anchor,
+                tag,
+                ..
+            } => {
                 let bytes = text.len() + 1;
                 let value = self.scalar(text, style, tag.as_deref(), &span)?;
                 (YamlNode { value, bytes, depth: 0 }, anchor)
             }
-            Event::SequenceStart(_, anchor, tag) => {
+            Event::SequenceStart {
+                anchor_id: anchor, tag, ..
+            } => {
                 check_tag(tag.as_deref(), "seq").map_err(|refusal| refusal.at(at))?;
                 (self.sequence(depth + 1, at, has_resources)?, anchor)
             }
-            Event::MappingStart(_, anchor, tag) => {
+            Event::MappingStart {
+                anchor_id: anchor, tag, ..
+            } => {
                 check_tag(tag.as_deref(), "map").map_err(|refusal| refusal.at(at))?;
                 (self.mapping(depth + 1, at)?, anchor)
             }
-            Event::Alias(id) => return self.alias(id, depth, at),
+            Event::Alias { anchor_id: id, .. } => return self.alias(id, depth, at),
             _ => return Err(syntax("a value is expected").at(at)),
         };
         if anchor != 0 {
@@ -206,7 +222,7 @@ impl<'a> YamlReader<'a> {
         let (mut items, mut bytes, mut height) = (Vec::new(), 1, 0);
         loop {
             match self.next()? {
-                (Event::SequenceEnd, _) => {
+                (Event::SequenceEnd { .. }, _) => {
                     if has_resources {
                         self.meter.end_of_items();
                     }
@@ -237,7 +253,7 @@ impl<'a> YamlReader<'a> {
         tag: Option<&Tag>,
         span: &Span,
     ) -> Result<Value, ManifestFault> {
-        let is_compared = self.differences.is_some() && style == ScalarStyle::Plain && yaml_scalar::may_differ(&text);
+        let is_compared = self.differences.is_some() && style.is_plain() && yaml_scalar::may_differ(&text);
         let compared = is_compared.then(|| text.clone());
         let value = yaml_scalar::value(text, style, tag, self.rules).map_err(|refusal| refusal.at(offset(span)))?;
         if let (Some(text), Some(differences)) = (compared, &mut self.differences) {
@@ -255,7 +271,7 @@ impl<'a> YamlReader<'a> {
         let mut merges = Merges::default();
         loop {
             let (event, span) = self.next()?;
-            if event == Event::MappingEnd {
+            if matches!(event, Event::MappingEnd { .. }) {
                 break;
             }
             let key_at = offset(&span);
@@ -296,8 +312,19 @@ impl<'a> YamlReader<'a> {
     fn key(&mut self, event: Event<'a>, span: Span) -> Result<Option<String>, ManifestFault> {
         let at = offset(&span);
         match event {
-            Event::Scalar(text, ScalarStyle::Plain, _, None) if text == "<<" => Ok(None),
-            Event::Scalar(text, style, anchor, tag) => {
+            Event::Scalar {
+                value,
+                style,
+                tag: None,
+                ..
+            } if style.is_plain() && value == "<<" => Ok(None),
+            Event::Scalar {
+                value: text,
+                style,
+                anchor_id: anchor,
+                tag,
+                ..
+            } => {
                 let read = |rules| yaml_scalar::value(text.clone(), style, tag.as_deref(), rules);
                 let value = read(self.rules).map_err(|refusal| refusal.at(at))?;
                 if value.is_null() {
@@ -305,7 +332,7 @@ impl<'a> YamlReader<'a> {
                 }
                 let key = yaml_scalar::key(&text, &value, self.rules);
                 if let Some(differences) = &mut self.differences
-                    && style == ScalarStyle::Plain
+                    && style.is_plain()
                     && yaml_scalar::may_differ_as_key(&text)
                 {
                     let other = self.rules.other();
@@ -332,7 +359,7 @@ impl<'a> YamlReader<'a> {
                 }
                 Ok(Some(key))
             }
-            Event::Alias(id) => match self.alias(id, 0, at)?.value {
+            Event::Alias { anchor_id: id, .. } => match self.alias(id, 0, at)?.value {
                 Value::String(key) => Ok(Some(key)),
                 _ => Err(unrepresentable_key("a key that is not a string").at(at)),
             },

@@ -54,7 +54,7 @@ pub(crate) fn value(
     rules: YamlRules,
 ) -> Result<Value, ManifestRefusal> {
     let Some(tag) = tag else {
-        return if style == ScalarStyle::Plain {
+        return if style.is_plain() {
             plain(text, rules)
         } else {
             Ok(Value::String(text.into_owned()))

@@ -84,7 +84,7 @@ impl MachineArguments {
     /// Returns these arguments, with the addresses and the place of a former node of the machine as their defaults.
     pub fn or_those_of(&self, former: &NodeConfig) -> Self {
         // The other addresses belong to the one on which that node listened.
-        let unmoved = Some(former).filter(|_| self.listen.is_none_or(|listen| listen == former.listen));
+        let unmoved = Some(former).filter(|former| self.listen.is_none_or(|listen| listen == former.listen));
         Self {
             node_name: self.node_name.clone(),
             listen: self.listen.or(Some(former.listen)),
