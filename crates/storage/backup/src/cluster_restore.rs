@@ -229,6 +229,7 @@ fn plan_volumes<'a>(
             volume: replaced.map_or(created.clone(), |one| one.key.clone()),
             to,
             owner: VolumeOrigin::of(record).owner,
+            precedes_snapshot: true,
         };
         plan.volumes.push((record.key.clone(), planned));
     }

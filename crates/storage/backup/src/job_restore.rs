@@ -8,8 +8,7 @@
 use revoada_core::text::{counted, enumerated};
 use revoada_restic::Restic;
 use revoada_scheduler::{
-    HostData, JobCopy, NamespacedName, TransferCommand, VolumeCommand, VolumeKey, VolumeRecord, WorkCommand, WorkNode,
-    WorkState,
+    HostData, JobCopy, NamespacedName, VolumeCommand, VolumeKey, VolumeRecord, WorkCommand, WorkNode, WorkState,
 };
 
 use crate::catalog::{BackupCatalog, StoredBackup};
@@ -165,14 +164,8 @@ impl BackupNode {
             stopped.execute(stop, now_ns)?;
         }
         for planned in &plan.volumes {
-            let restore = WorkCommand::Transfer(TransferCommand::Restore {
-                volume: planned.volume.clone(),
-                to: planned.to,
-                owner: planned.owner.clone(),
-                may_replace: true,
-            });
             let about = |refusal| BackupFailure::from(refusal).about(&format!("the volume {:?}", planned.volume.name));
-            stopped.clone().execute(restore, now_ns).map_err(about)?;
+            stopped.clone().execute(planned.command(true), now_ns).map_err(about)?;
         }
         Ok(())
     }

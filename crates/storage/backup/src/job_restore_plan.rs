@@ -129,6 +129,7 @@ impl RestoredJob<'_> {
                 ),
                 to,
                 owner: owner.clone(),
+                precedes_snapshot: false,
             });
         }
         Ok(plan)

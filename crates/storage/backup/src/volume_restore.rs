@@ -23,6 +23,21 @@ pub(crate) struct PlannedVolume<'a> {
     pub volume: VolumeKey,
     pub to: WorkId,
     pub owner: VolumeOwner,
+    /// It is part of the restore of a cluster.
+    pub precedes_snapshot: bool,
+}
+
+impl PlannedVolume<'_> {
+    /// Returns the command that begins it.
+    pub fn command(&self, may_replace: bool) -> WorkCommand {
+        WorkCommand::Transfer(TransferCommand::Restore {
+            volume: self.volume.clone(),
+            to: self.to,
+            owner: self.owner.clone(),
+            precedes_snapshot: self.precedes_snapshot,
+            may_replace,
+        })
+    }
 }
 
 /// Returns the nodes that can get a restored volume, by name. An untrusted node never gets the repository's credentials.
@@ -173,6 +188,7 @@ fn plan<'a>(
         } else {
             VolumeOwner::default()
         },
+        precedes_snapshot: false,
     })
 }
 
@@ -244,17 +260,11 @@ impl BackupNode {
         let unchanged =
             |failure: BackupFailure| failure.about(&format!("{subject} was not restored, and is as it was"));
         progress.step(format!("restoring {subject}"));
-        let command = TransferCommand::Restore {
-            volume: planned.volume.clone(),
-            to: planned.to,
-            owner: planned.owner.clone(),
-            may_replace,
-        };
         let (leader, state) = self.require_jobs().await?;
         if planned.source.origin.is_archive {
             state.require_finished_upgrade("the restore of an untrusted node's volume")?;
         }
-        let begun = leader.cluster().execute(WorkCommand::Transfer(command)).await;
+        let begun = leader.cluster().execute(planned.command(may_replace)).await;
         let index = begun
             .map_err(|failure| BackupFailure::from(failure).about(&subject))?
             .index;

@@ -100,11 +100,6 @@ impl WorkState {
         users.collect()
     }
 
-    /// Returns true if a job that is not stopped mounts a mirrored volume.
-    pub(crate) fn has_mirror_users(&self, volume: &NamespacedName) -> bool {
-        !self.mirror_users(volume).is_empty()
-    }
-
     /// Returns the other mirrored volumes that have to be on the same node as one, because instances mount them together.
     pub(super) fn companions_of(&self, volume: &NamespacedName) -> Vec<Arc<MirroredVolume>> {
         let mut sets: Vec<BTreeSet<String>> = Vec::new();

@@ -72,16 +72,10 @@ impl WorkState {
         )))
     }
 
-    /// Returns false if the new files stay in an ordinary volume until its next placement. A restore of the cluster fills all
-    /// volumes while no job runs, and then expects each one where it has put it.
-    fn needs_successor(&self, transfer: &VolumeTransfer) -> bool {
-        transfer.restored.is_none() || self.has_mirror_users(&transfer.volume)
-    }
-
     /// Returns the reason why the target's node cannot have the successor beside the present copies.
     pub(crate) fn successor_obstacle(&self, transfer: &VolumeTransfer) -> Option<String> {
         let old = self.mirror_named(&transfer.volume.namespace, &transfer.volume.name);
-        let old = old.filter(|_| self.needs_successor(transfer))?;
+        let old = old.filter(|_| !transfer.precedes_snapshot)?;
         let obstacle = self.copy_obstacle(self.member_node(transfer.target.node)?, old.record.wanted_size_bytes)?;
         Some(format!(
             "the mirrored volume {:?} keeps its copies until a new one is filled, and {} {obstacle}; make room there, or \
@@ -108,7 +102,7 @@ impl WorkState {
             );
             return self.fail_transfer(transfer.id, &reason);
         }
-        if !self.needs_successor(&transfer) {
+        if transfer.precedes_snapshot {
             return self.begin_switch(transfer);
         }
         let volume = NamespacedName::new(&transfer.volume.namespace, transfer.incoming_name());

@@ -19,6 +19,9 @@ pub struct VolumeTransfer {
     /// The import is a restore from a backup, in which the volume has this owner.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restored: Option<VolumeOwner>,
+    /// The restore is part of that of the cluster, whose snapshot will name the target. So the target is not mirrored before.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub precedes_snapshot: bool,
     /// The volume as it was; none for an import that creates it.
     pub original: Option<EngineCopy>,
     /// The new volume. Each attempt has another name; it is empty before the first.
@@ -139,6 +142,8 @@ pub enum TransferCommand {
         to: WorkId,
         /// Its owner in the backup.
         owner: VolumeOwner,
+        /// As [`VolumeTransfer::precedes_snapshot`].
+        precedes_snapshot: bool,
         /// The data of a volume that exists may be replaced.
         may_replace: bool,
     },

@@ -255,7 +255,7 @@ impl WorkState {
             TransferCommand::Create(creation) => self.begin_creation(creation),
             TransferCommand::Move { volume, to, author } => {
                 self.check_move(&volume, to)?;
-                self.begin_transfer(&volume, to, author, None)
+                self.begin_transfer(&volume, to, author, None, false)
             }
             TransferCommand::Import {
                 volume,
@@ -263,19 +263,20 @@ impl WorkState {
                 author,
             } => {
                 self.check_import(&volume, may_replace)?;
-                self.begin_transfer(&volume, volume.node, author, None)
+                self.begin_transfer(&volume, volume.node, author, None, false)
             }
             TransferCommand::Restore {
                 volume,
                 to,
                 owner,
+                precedes_snapshot,
                 may_replace,
             } => {
                 if !may_replace && self.get::<VolumeRecord>(&volume).is_some() {
                     return Err(WorkRefused::Conflict(format!("the volume {:?} exists", volume.name)));
                 }
                 // No user has this name, so nobody can upload an archive in place of the backup.
-                self.begin_transfer(&volume, to, String::new(), Some(owner))
+                self.begin_transfer(&volume, to, String::new(), Some(owner), precedes_snapshot)
             }
             TransferCommand::Fail { transfer, reason } => {
                 self.fail_transfer(transfer, &reason);
@@ -395,6 +396,7 @@ impl WorkState {
         to: WorkId,
         author: String,
         restored: Option<VolumeOwner>,
+        precedes_snapshot: bool,
     ) -> Result<(), WorkRefused> {
         let record = self.get::<VolumeRecord>(volume).cloned();
         let transfer = VolumeTransfer {
@@ -402,6 +404,7 @@ impl WorkState {
             volume: NamespacedName::new(&volume.namespace, &volume.name),
             is_import: to == volume.node || restored.is_some(),
             restored,
+            precedes_snapshot,
             original: record.as_deref().map(copy_of),
             target: EngineCopy {
                 node: to,

@@ -19,10 +19,15 @@ impl MirrorBench {
     }
 
     fn restore_command(&self, to: WorkId) -> TransferCommand {
+        self.restore_of_kind(to, false)
+    }
+
+    fn restore_of_kind(&self, to: WorkId, precedes_snapshot: bool) -> TransferCommand {
         TransferCommand::Restore {
             volume: self.volume_key(),
             to,
             owner: VolumeOwner::default(),
+            precedes_snapshot,
             may_replace: true,
         }
     }
@@ -142,26 +147,40 @@ fn an_import_needs_room_for_a_copy_beside_the_present_one() {
 }
 
 #[test]
-fn without_a_running_job_an_import_is_mirrored_at_once_and_a_restore_at_the_next_start() {
+fn without_a_running_job_an_import_is_mirrored_at_once_and_the_restore_of_a_cluster_at_the_next_start() {
     let mut imported = MirrorBench::with_database(3);
     imported.run(stop("shop", false));
     let mut restored = imported.clone();
     imported.transfer(imported.import_command(), SMALL);
     assert_eq!(imported.volumes(), ["data mirrored Active", "data.unmirrored Deleting"]);
 
-    restored.transfer(restored.restore_command(restored.writer()), SMALL);
+    restored.transfer(restored.restore_of_kind(restored.writer(), true), SMALL);
     assert_eq!(restored.volumes(), ["data Active"]);
     restored.run(compose(&[database()]));
     assert_eq!((restored.in_sync().len(), restored.hosts().len()), (2, 1));
 }
 
 #[test]
-fn a_grown_volume_that_is_restored_while_its_job_is_stopped_is_mirrored_again_with_that_size() {
+fn the_restore_of_a_stopped_job_keeps_the_copies_if_the_new_volume_cannot_be_filled() {
+    let mut cluster = MirrorBench::with_database(3);
+    cluster.run(stop("shop", false));
+    let former_copies = cluster.copy_ids();
+    cluster.are_fills_held = true;
+    let transfer = cluster.transfer(cluster.restore_command(cluster.writer()), SMALL);
+    cluster.fill_error = Some("No space left on device");
+    cluster.converge();
+    assert_eq!(cluster.transfer_record(transfer).phase, TransferPhase::Failed);
+    assert_eq!(cluster.volumes(), ["data mirrored Active"]);
+    assert_eq!(cluster.copy_ids(), former_copies);
+}
+
+#[test]
+fn a_grown_volume_that_is_restored_with_its_cluster_is_mirrored_again_with_that_size() {
     let mut cluster = MirrorBench::with_database(3);
     let (volume, size_bytes) = (key("data"), 3 * GIB);
     cluster.run(command(MirrorCommand::Grow { volume, size_bytes }));
     cluster.run(cluster.bench.state.stop_for_restore(&key("shop")).unwrap());
-    cluster.transfer(cluster.restore_command(cluster.writer()), SMALL);
+    cluster.transfer(cluster.restore_of_kind(cluster.writer(), true), SMALL);
     cluster.run(cluster.bench.state.start_after_restore(&key("shop")).unwrap());
     assert_eq!((cluster.in_sync().len(), cluster.hosts().len()), (2, 1));
     assert_eq!(cluster.mirror().record.wanted_size_bytes, size_bytes);
