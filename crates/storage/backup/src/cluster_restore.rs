@@ -342,6 +342,7 @@ impl BackupNode {
                     former: former.clone(),
                     engine: transfer.filled.engine.clone(),
                     copy: transfer.target.clone(),
+                    replaced: transfer.kept_original().cloned(),
                 });
             }
             // A path may have got files before its writers stopped.

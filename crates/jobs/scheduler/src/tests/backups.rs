@@ -67,6 +67,30 @@ fn a_backup_needs_a_volume_until_its_job_opts_out_or_gives_it_up() {
 }
 
 #[test]
+fn the_copy_that_the_restore_of_a_cluster_has_replaced_on_another_node_stays_listed() {
+    let mut bench = SchedulerBench::new(2);
+    let home = database(&mut bench, &json!({}));
+    let copy_on = |node: WorkId| EngineCopy {
+        node,
+        node_name: format!("n{}", node.0),
+        engine_name: format!("revoada.{}.copy-1.default.data", node.0),
+    };
+    let moved = copy_on(WorkId(3 - home.0));
+    let restored = RestoredVolume {
+        former: record(&bench).key.clone(),
+        engine: "docker".to_owned(),
+        copy: copy_on(home),
+        replaced: Some(moved.clone()),
+    };
+    for _ in 0..2 {
+        bench.send(WorkCommand::Volume(VolumeCommand::Restored(vec![restored.clone()])));
+    }
+    let kept = bench.state.all::<VolumeRecord>().filter(|one| one.is_replaced());
+    let kept = Vec::from_iter(kept.map(|one| (one.key.node, one.engine_name.clone())));
+    assert_eq!(kept, [(moved.node, moved.engine_name)]);
+}
+
+#[test]
 fn a_service_of_a_restored_snapshot_goes_to_its_restored_volume_on_a_node_that_joins_later() {
     let mut bench = SchedulerBench::new(2);
     let former = database(&mut bench, &json!({}));
@@ -79,6 +103,7 @@ fn a_service_of_a_restored_snapshot_goes_to_its_restored_volume_on_a_node_that_j
         former: record(&bench).key.clone(),
         engine: "docker".to_owned(),
         copy: copy.clone(),
+        replaced: None,
     }])));
     bench.send(WorkCommand::PurgeNode(former));
     bench.converge();

@@ -49,6 +49,9 @@ pub struct RestoredVolume {
     pub engine: String,
     /// The volume of an engine that has its files now.
     pub copy: EngineCopy,
+    /// The ordinary volume on another node that it has replaced, which the snapshot may not know.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replaced: Option<EngineCopy>,
 }
 
 /// The node to which the host paths of a snapshot's claim were restored.

@@ -70,7 +70,10 @@ impl WorkState {
 
     /// Points the records of a snapshot at their restored files. Their nodes may be newer than the snapshot.
     pub(crate) fn relocate_restored(&mut self, volumes: &[RestoredVolume]) {
-        for RestoredVolume { former, engine, copy } in volumes {
+        for RestoredVolume {
+            former, engine, copy, ..
+        } in volumes
+        {
             let Some(status) = self.get::<VolumeRecord>(former).map(|volume| volume.status) else {
                 continue;
             };
@@ -86,6 +89,11 @@ impl WorkState {
             };
             if let Some(restored) = self.edit::<VolumeRecord>(&key) {
                 restored.status = status;
+            }
+        }
+        for RestoredVolume { former, replaced, .. } in volumes {
+            if let Some(replaced) = replaced {
+                self.keep_unlisted(former, replaced);
             }
         }
     }

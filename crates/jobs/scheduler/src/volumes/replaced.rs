@@ -3,7 +3,7 @@
 //! It stays listed under another name, and only `volume delete` deletes it. Rejected: to keep the name. Every command about the
 //! volume would then need `--node`, and the volume could not return to that node.
 
-use crate::{VolumeKey, VolumeRecord, VolumeStatus, WorkState};
+use crate::{EngineCopy, VolumeKey, VolumeRecord, VolumeStatus, WorkState};
 
 /// Follows the former name of such a volume.
 const REPLACED: &str = ".replaced-";
@@ -30,5 +30,22 @@ impl WorkState {
         };
         self.set_volume_status(&kept, VolumeStatus::Released);
         name
+    }
+
+    /// Lists a replaced copy of a volume again, after the restore of a snapshot that lacks its record.
+    pub(super) fn keep_unlisted(&mut self, volume: &VolumeKey, copy: &EngineCopy) {
+        if self.record_of(copy).is_none() {
+            // The next report of its node adds the engine.
+            self.keep_replaced(&VolumeRecord {
+                key: VolumeKey {
+                    node: copy.node,
+                    ..volume.clone()
+                },
+                node_name: copy.node_name.clone(),
+                engine_name: copy.engine_name.clone(),
+                create_ns: self.now_ns(),
+                ..VolumeRecord::default()
+            });
+        }
     }
 }

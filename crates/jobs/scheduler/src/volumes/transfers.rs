@@ -122,7 +122,7 @@ impl WorkState {
     }
 
     /// Returns the record of a copy. A node that shares its engine may have adopted it.
-    fn record_of(&self, copy: &EngineCopy) -> Option<&Arc<VolumeRecord>> {
+    pub(super) fn record_of(&self, copy: &EngineCopy) -> Option<&Arc<VolumeRecord>> {
         self.all::<VolumeRecord>()
             .find(|record| record.engine_name == copy.engine_name)
     }
@@ -513,9 +513,8 @@ impl WorkState {
                 let from = transfer.key_on(original.node);
                 let former = self.get::<VolumeRecord>(&from).cloned();
                 self.relocate_volume(&from, node, &engine, &engine_name);
-                let is_restored_elsewhere = transfer.restored.is_some() && original.node != node.id;
                 match former.filter(|former| !former.is_mirrored()) {
-                    Some(former) if is_restored_elsewhere => drop(self.keep_replaced(&former)),
+                    Some(former) if transfer.kept_original().is_some() => drop(self.keep_replaced(&former)),
                     Some(_) => transfer.obsolete.push(original),
                     None => {}
                 }
@@ -542,6 +541,12 @@ impl WorkState {
 }
 
 impl VolumeTransfer {
+    /// Returns the ordinary volume that a restore on another node leaves behind.
+    pub fn kept_original(&self) -> Option<&EngineCopy> {
+        let is_kept = self.restored.is_some() && !self.replaces_mirror();
+        (self.original.as_ref()).filter(|original| is_kept && original.node != self.target.node)
+    }
+
     fn give_up_attempt(&mut self) {
         if !self.target.engine_name.is_empty() {
             self.obsolete.push(self.target.clone());
