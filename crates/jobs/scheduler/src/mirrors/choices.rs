@@ -32,8 +32,11 @@ impl WorkState {
         abandoned.map(|(id, _)| id).collect()
     }
 
-    /// Notes that an operator has chosen a copy now.
+    /// Notes that an operator has chosen a copy now. A node of 0.8.0 would drop the time, and its copy would look abandoned.
     pub(super) fn note_choice(&self, mirror: &mut MirroredVolume) {
+        if self.is_upgrading() {
+            return;
+        }
         let last_ns = mirror.chosen_ns.max(self.last_stored_choice_ns(mirror));
         mirror.chosen_ns = Some(
             last_ns
