@@ -70,6 +70,8 @@ impl WorkState {
 
     /// Points the records of a snapshot at their restored files. Their nodes may be newer than the snapshot.
     pub(crate) fn relocate_restored(&mut self, volumes: &[RestoredVolume]) {
+        // The snapshot cannot tell which copies of a mirrored volume were current, so those that still exist are kept.
+        self.distrust_mirrors();
         for RestoredVolume {
             former, engine, copy, ..
         } in volumes

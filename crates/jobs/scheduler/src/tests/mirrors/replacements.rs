@@ -262,6 +262,25 @@ fn a_restore_on_another_node_keeps_the_copy_that_has_written_last() {
 }
 
 #[test]
+fn the_snapshot_of_a_backup_deletes_no_copy_that_the_restore_of_its_volume_has_left() {
+    let mut cluster = MirrorBench::with_database(3);
+    let (former_copies, writer) = (cluster.copy_ids(), cluster.writer());
+    let restored = RestoredVolume {
+        former: cluster.volume_key(),
+        engine: "docker".to_owned(),
+        copy: EngineCopy {
+            node: writer,
+            node_name: format!("n{}", writer.0),
+            engine_name: engine_volume_name(writer, "default", "data"),
+        },
+        replaced: None,
+    };
+    cluster.run(WorkCommand::Volume(VolumeCommand::Restored(vec![restored])));
+    assert!(cluster.kept().is_mirrored());
+    assert!(former_copies.iter().all(|id| cluster.copy_ids().contains(id)));
+}
+
+#[test]
 fn an_import_deletes_the_current_copies_and_keeps_those_that_were_set_aside() {
     let (mut cluster, writer, _) = MirrorBench::without_its_writer();
     let abandoned = cluster.mirror().record.writer.unwrap();
