@@ -65,6 +65,7 @@ pub use updates::changes::needs_new_allocations;
 pub use volumes::backup_records::*;
 pub use volumes::bound::*;
 pub use volumes::creation::*;
+pub use volumes::data_claims::host_paths_with_targets;
 pub use volumes::job_copies::{CopiedVolume, JobCopy};
 pub use volumes::path_survey::{HostPathAnswers, HostPathState, HostPathStates};
 pub use volumes::records::*;

@@ -72,6 +72,16 @@ pub(crate) fn data_patterns(group: &TaskGroup) -> BTreeSet<String> {
     volumes
 }
 
+/// Returns the paths of the node in which a task with this `config` keeps data, each with the target of its mount.
+pub fn host_paths_with_targets(config: &Map<String, Value>) -> Vec<(String, &str)> {
+    let blocks = items(config, "mount").chain(items(config, "mounts"));
+    let of_blocks = blocks.filter_map(|block| data_of_mount(block).zip(block["target"].as_str()));
+    let binds = items(config, "volumes").filter_map(Value::as_str);
+    let of_binds = binds.filter_map(|bind| data_of_bind(bind, false).zip(bind.split(':').nth(1)));
+    let all = of_blocks.chain(of_binds);
+    all.filter(|(source, _)| !source.starts_with(NAMED_VOLUME)).collect()
+}
+
 pub(crate) fn items<'a>(config: &'a Map<String, Value>, option: &str) -> impl Iterator<Item = &'a Value> {
     match config.get(option) {
         Some(Value::Array(items)) => items.iter(),

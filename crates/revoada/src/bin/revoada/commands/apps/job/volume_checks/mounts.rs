@@ -1,7 +1,8 @@
-//! The volumes that a job mounts.
+//! The volumes and the host paths that a job mounts.
 
 use std::path::PathBuf;
 
+use revoada_scheduler::host_paths_with_targets;
 use serde_json::Value;
 
 /// The part of a volume's name that gives each replica its own.
@@ -17,6 +18,34 @@ pub struct VolumeMount {
     /// The name of the volume, with its variables.
     pub source: String,
     pub target: PathBuf,
+}
+
+/// A path of the node in which a task keeps data.
+#[derive(Debug)]
+pub struct HostMount {
+    pub group: String,
+    pub task: String,
+    pub source: String,
+    pub target: PathBuf,
+}
+
+impl HostMount {
+    /// Returns those of a job in Nomad's JSON.
+    pub fn all_of(job: &Value) -> Vec<Self> {
+        let mut all = Vec::new();
+        for group in items(&job["TaskGroups"]) {
+            for task in items(&group["Tasks"]) {
+                let paths = task["Config"].as_object().map(host_paths_with_targets);
+                all.extend(paths.into_iter().flatten().map(|(source, target)| Self {
+                    group: text(&group["Name"]).to_owned(),
+                    task: text(&task["Name"]).to_owned(),
+                    source,
+                    target: target.into(),
+                }));
+            }
+        }
+        all
+    }
 }
 
 /// Returns the items of a list; none for anything else.

@@ -3,7 +3,7 @@
 use revoada::client::nomad::NomadRequest;
 use revoada_scheduler::{VolumeStatus, VolumeSummary, engine_name_part};
 
-use super::mounts::VolumeMount;
+use super::mounts::{HostMount, VolumeMount};
 use crate::commands::access::permissions;
 use crate::commands::apps::job::api::NamedJob;
 use crate::connect::CommandContext;
@@ -14,6 +14,8 @@ use crate::failure::CliError;
 pub struct StoredVolumes {
     /// The mounts of the job's present version; none if there is no such job.
     pub mounts: Option<Vec<VolumeMount>>,
+    /// The host paths that this version writes.
+    pub host_paths: Vec<HostMount>,
     /// The volumes that are not being deleted.
     pub volumes: Vec<VolumeSummary>,
     /// The user may list volumes. Otherwise `volumes` has only the names that the stored job mounts.
@@ -23,7 +25,9 @@ pub struct StoredVolumes {
 impl StoredVolumes {
     /// Asks the cluster. With `sizes`, the nodes measure their volumes.
     pub async fn read(context: &CommandContext, named: &NamedJob, sizes: bool) -> Result<Self, CliError> {
-        let mounts = named.find(context).await?.map(|job| VolumeMount::all_of(job.json()));
+        let job = named.find(context).await?;
+        let mounts = job.as_ref().map(|job| VolumeMount::all_of(job.json()));
+        let host_paths = job.map(|job| HostMount::all_of(job.json())).unwrap_or_default();
         let is_listed = permissions::may_list_volumes(context, &named.namespace).await;
         let mut volumes: Vec<VolumeSummary> = if is_listed {
             let request = NomadRequest::get(&["revoada", "volumes"]).with("sizes", &sizes.to_string());
@@ -39,6 +43,7 @@ impl StoredVolumes {
         volumes.retain(|volume| volume.status != VolumeStatus::Deleting);
         Ok(Self {
             mounts,
+            host_paths,
             volumes,
             is_listed,
         })

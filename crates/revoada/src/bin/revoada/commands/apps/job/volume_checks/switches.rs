@@ -1,4 +1,4 @@
-//! Finds the places at which a new volume would take over from one that holds files.
+//! Finds the places at which a new volume would take over from one that holds files, or from a host path.
 
 use std::path::Path;
 
@@ -23,6 +23,11 @@ pub fn describe(
                 held.push(volume.name.clone());
             }
         }
+        // Nothing measures a host path, so each one counts.
+        let paths = stored.host_paths.iter();
+        let covered =
+            paths.filter(|old| old.group == mount.group && old.task == mount.task && old.target == mount.target);
+        held.extend(covered.map(|old| format!("the host path {}", old.source)));
         if !held.is_empty()
             && let Some(new) = mount.volumes().find(|name| !stored.has(name))
         {

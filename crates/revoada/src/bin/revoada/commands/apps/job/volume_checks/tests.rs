@@ -7,6 +7,7 @@ use revoada_jobspec::compose::DeclaredVolume;
 use revoada_scheduler::{VolumeSummary, VolumeUser};
 use serde_json::json;
 
+use super::mounts::HostMount;
 use super::old_volumes::EngineContents;
 use super::*;
 use crate::commands::apps::image::engine::volumes::LocalContainer;
@@ -41,9 +42,12 @@ fn a_new_volume_is_questioned_only_in_the_place_of_one_that_may_hold_files() {
         ..volume("of_image", Some(1))
     };
     let own = "own_${NOMAD_ALLOC_INDEX}:/own";
-    let before = shop(1, &["full:/pg/data", "empty:/empty", "unknown:/unknown", own]);
+    let mut before = shop(1, &["full:/pg/data", "empty:/empty", "unknown:/unknown", own]);
+    let binds = json!(["/srv/up:/up", "/srv/read:/read:ro", "/run/app:/system"]);
+    before["TaskGroups"][0]["Tasks"][0]["Config"]["volumes"] = binds;
     let stored = StoredVolumes {
         mounts: Some(VolumeMount::all_of(&before)),
+        host_paths: HostMount::all_of(&before),
         volumes: vec![
             volume("full", Some(1)),
             volume("empty", Some(0)),
@@ -61,6 +65,8 @@ fn a_new_volume_is_questioned_only_in_the_place_of_one_that_may_hold_files() {
         (vec!["new:/own"], Some("own_0")),
         (vec!["new:/state"], Some("of_image")),
         (vec!["new:/pg/data/logs", "full:/pg/data"], None),
+        (vec!["new:/up"], Some("/srv/up")),
+        (vec!["full:/up", "new:/read", "other:/system"], None),
         (vec!["new:/empty"], None),
         (vec!["new:/other"], None),
         (vec!["empty:/pg/data"], None),
