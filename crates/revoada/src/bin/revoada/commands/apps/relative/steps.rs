@@ -106,7 +106,8 @@ impl RelativeSteps {
         let named = &prepared.named;
         let stored = named.find(context).await?;
         expect_revision(if_revision, stored.map_or(0, |job| job.job_modify_index))?;
-        let copies = Box::pin(self.keep_copies(context, prepared)).await?;
+        let copies = Box::pin(self.decided_copies(context, prepared)).await?;
+        copies::keep(context, named, &copies, false).await?;
         if !self.imports.is_empty() {
             // A job that the cluster would refuse gets no volume, and stops nothing.
             provide_namespace(context, &named.namespace).await?;
@@ -127,7 +128,11 @@ impl RelativeSteps {
         copies: &KeptCopies,
         if_revision: Option<u64>,
     ) -> Result<Option<u64>, CliError> {
-        let (named, of_copies) = (&prepared.named, self.by_source().0);
+        let (named, (of_copies, of_project)) = (&prepared.named, self.by_source());
+        if !of_project.is_empty() || prepared.old_project.is_some() {
+            // The replicas have run on during those imports, which may have taken hours.
+            Box::pin(self.decided_copies(context, prepared)).await?;
+        }
         if of_copies.is_empty() {
             return Ok(if_revision);
         }
@@ -142,8 +147,8 @@ impl RelativeSteps {
         Ok(if_revision.map(|_| stopped.job_modify_index))
     }
 
-    /// Has the nodes keep what the replicas have written by now, and returns their copies.
-    async fn keep_copies(
+    /// Returns the copies of the replicas. It fails for a changed one that the new version would drop without a decision.
+    async fn decided_copies(
         &self,
         context: &CommandContext,
         prepared: &PreparedJob,
@@ -165,7 +170,6 @@ impl RelativeSteps {
                 return Err(CliError::new(ErrorKind::Conflict, message).hint("run the same command again"));
             }
         }
-        copies::keep(context, named, &found, false).await?;
         Ok(found)
     }
 }
