@@ -22,7 +22,12 @@ fn real(path: &Path) -> PathBuf {
 pub(super) async fn refuse(engine: Option<&Path>, project: &Path, folder: &RelativeFolder) -> Result<(), CliError> {
     let path = real(&folder.path);
     for engine in LocalEngine::all_that_answer(engine).await.engines {
-        let containers = engine.running_containers().await.unwrap_or_default();
+        let mut answer = engine.running_containers().await.ok();
+        if answer.is_none() {
+            // A container may have gone between the listing and its inspection.
+            answer = Some(engine.running_containers().await?);
+        }
+        let containers = answer.unwrap_or_default();
         if let Some(writer) = containers.iter().find(|one| writes_to(one, &path, project)) {
             let (name, source) = (&writer.name, &folder.source);
             let message = format!("the container {name:?} of this machine writes to {source}, so that cannot be sent");
