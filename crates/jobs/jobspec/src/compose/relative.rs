@@ -146,6 +146,17 @@ impl<'a> JobMount<'a> {
         self.block["volume_options"][0]["subpath"].as_str().unwrap_or_default()
     }
 
+    /// Returns true if it is the private copy of a single file.
+    pub fn is_copy_of_file(&self) -> bool {
+        let tasks = items(&self.group["Tasks"])
+            .iter()
+            .filter(|task| task["Name"] == self.task);
+        let mut templates = tasks.flat_map(|task| items(&task["Templates"]));
+        let first = &self.block["bind_options"][0]["files"][0];
+        templates.any(|template| template["DestPath"] == self.block["source"])
+            || (first["path"] == "" && first["folder"] != true)
+    }
+
     /// Returns the files and folders that it writes into its volume.
     pub fn files(&self) -> &'a [Value] {
         items(&self.block["volume_options"][0]["files"])

@@ -118,7 +118,7 @@ impl RelativePlan<'_> {
             self.add_volumes_without_replica(mount, &mut copies);
             if let Some((chosen, differ)) = newest(&copies) {
                 self.steps.decided.push((task.to_owned(), target.to_owned()));
-                Box::pin(self.plan_former_copy(task, target, chosen, differ)).await?;
+                Box::pin(self.plan_former_copy(mount, chosen, differ)).await?;
             }
         }
         Ok(())
@@ -150,11 +150,11 @@ impl RelativePlan<'_> {
     /// Plans the fate of the copies of one mount. `differ` says that not all of them equal the `chosen` one.
     async fn plan_former_copy(
         &mut self,
-        task: &str,
-        target: &str,
+        former: JobMount<'_>,
         chosen: &ReplicaCopy,
         differ: bool,
     ) -> Result<(), CliError> {
+        let (task, target) = (former.task, former.target());
         let (job, answers) = (self.prepared.job.clone(), self.options.answers);
         let released = format!(
             "{task} goes on without what it has written to {target}; that is kept as a released volume, such as {}",
@@ -165,8 +165,9 @@ impl RelativePlan<'_> {
             return Ok(());
         };
         let is_folder = |volume: &str| self.prepared.relative.folders.contains_key(volume);
-        // An import fills a whole volume.
+        // An import fills a whole volume. A file cannot fill the folder that it becomes if the project lacks it.
         let volume = deployed_volume(mount.block)
+            .filter(|volume| is_folder(volume) != former.is_copy_of_file())
             .filter(|volume| mount.subpath() == if is_folder(volume) { "" } else { SINGLE_FILE })
             .filter(|volume| !self.steps.fills(volume));
         let Some(volume) = volume else {
