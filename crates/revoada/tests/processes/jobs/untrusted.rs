@@ -132,7 +132,9 @@ async fn a_drain_that_is_waited_for_returns_after_the_tasks_have_ended() {
     let (first, other) = (first(&site), site.machine("b"));
     other.does(&["join"], &first.token(&["--uses", "2", "--name", "rack4-{}"]));
     let task = run_task(&site, &first).await;
-    assert_eq!(first.does(&["drain", "rack4-1", "--wait"], ""), "rack4-1 is drained\n");
+    // The task cannot move, so only the deadline ends it.
+    let drain = ["drain", "rack4-1", "--wait", "--deadline", "1s"];
+    assert_eq!(first.does(&drain, ""), "rack4-1 is drained\n");
     assert!(!is_alive(&task));
 }
 
