@@ -57,6 +57,10 @@ pub(crate) fn of_constraint(constraint: &str, count: u64) -> String {
     match constraint {
         "missing drivers" => format!("the container engine or the task's driver is not available on {nodes}"),
         "missing compatible host volumes" => format!("a host volume is missing or read-only on {nodes}"),
+        "untrusted node" => format!(
+            "it does not ask for {}: see `revoada job untrusted --help`",
+            counted(count, "untrusted node", "untrusted nodes")
+        ),
         "distinct_hosts" => format!("each replica needs its own node, and one already runs on {nodes}"),
         _ => match comparison(constraint) {
             Some(comparison) => format!("the constraint \"{comparison}\" is not met on {nodes}"),

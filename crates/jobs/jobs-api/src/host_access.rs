@@ -172,6 +172,7 @@ fn started_by(state: &WorkState, command: &WorkCommand) -> Vec<StartedJob> {
         | WorkCommand::Ingress(_)
         | WorkCommand::Pause { pause: true, .. }
         | WorkCommand::Network(_)
+        | WorkCommand::Untrusted(_)
         | WorkCommand::PutNamespace(_)
         | WorkCommand::DeleteNamespace(_)
         | WorkCommand::Volume(_)

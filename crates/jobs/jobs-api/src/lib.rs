@@ -28,6 +28,7 @@ mod streams;
 #[cfg(test)]
 mod tests;
 mod transfer_runner;
+mod untrusted;
 mod volumes;
 
 pub use cluster::{JobsCluster, JobsMember, JobsUnavailable, WorkFailure};

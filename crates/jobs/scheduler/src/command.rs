@@ -212,6 +212,8 @@ pub enum WorkCommand {
     DeleteNamespace(String),
     /// Changes the records of the network between containers.
     Network(super::NetworkCommand),
+    /// Changes which jobs untrusted nodes may run.
+    Untrusted(super::UntrustedCommand),
     /// Changes the records of the ingress.
     Ingress(super::IngressCommand),
     /// Changes the records of volumes.

@@ -120,6 +120,7 @@ impl WorkState {
             WorkCommand::PutNamespace(namespace) => self.put_namespace(namespace)?,
             WorkCommand::DeleteNamespace(name) => self.delete_namespace(&name)?,
             WorkCommand::Network(command) => self.run_network_command(command)?,
+            WorkCommand::Untrusted(command) => self.run_untrusted_command(command)?,
             WorkCommand::Volume(command) => self.run_volume_command(command)?,
             WorkCommand::Transfer(command) => self.run_transfer_command(command)?,
             WorkCommand::CollectGarbage => self.collect_all_garbage(),

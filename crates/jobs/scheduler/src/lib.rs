@@ -57,6 +57,7 @@ pub use mirrors::{ImageInspection, PlannedConversion, mirror_count_refusal, mirr
 pub use monitoring::*;
 pub use network::*;
 pub use placement::relocation::{CANNOT_MOVE, RebalanceStep};
+pub use placement::untrusted::{UntrustedAllowances, UntrustedCommand};
 pub use pods::*;
 pub use records::*;
 pub use spec::*;

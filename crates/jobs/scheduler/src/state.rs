@@ -37,6 +37,7 @@ pub enum WorkTable {
     Routes = b'r',
     Namespaces = b's',
     Transfers = b't',
+    Untrusted = b'u',
     Versions = b'v',
     Network = b'w',
     Variables = b'x',
@@ -153,6 +154,7 @@ pub struct WorkState {
     transfers: RecordTable<VolumeTransfer>,
     mirrors: RecordTable<crate::MirroredVolume>,
     bindings: RecordTable<crate::BoundVolume>,
+    untrusted: RecordTable<crate::UntrustedAllowances>,
     volumes_by_node: OrdMap<WorkId, OrdSet<VolumeKey>>,
     allocations_by_job: IdsBy<NamespacedName>,
     allocations_by_node: IdsBy<WorkId>,
@@ -243,6 +245,7 @@ records! {
     VolumeTransfer: Transfers transfers, WorkId = |transfer| transfer.id;
     crate::MirroredVolume: Mirrors mirrors, crate::VolumeId = |mirror| mirror.record.id;
     crate::BoundVolume: Bindings bindings, NamespacedName = |bound| bound.volume.clone();
+    crate::UntrustedAllowances: Untrusted untrusted, () = |_allowances| ();
     JobVariable: Variables variables, NamespacedName = |variable| variable.key.clone();
     JobNamespace: Namespaces namespaces, String = |namespace| namespace.name.clone();
 }

@@ -38,7 +38,7 @@ async fn each_route_needs_its_role() {
          PUT allocation/ID/stop, GET vars, GET var/a, PUT var/a, DELETE var/a, PUT namespace, DELETE namespace/team, \
          DELETE job/web",
         "GET client/gc, PUT node/NODE/drain, PUT node/NODE/dead, PUT node/NODE/purge, GET agent/monitor, \
-         PUT agent/join, PUT system/gc, PUT acl/bootstrap",
+         PUT revoada/untrusted, DELETE revoada/untrusted, PUT agent/join, PUT system/gc, PUT acl/bootstrap",
     ];
     for (too_low, requests) in by_lowest_role.into_iter().enumerate() {
         for request in requests.split(", ") {

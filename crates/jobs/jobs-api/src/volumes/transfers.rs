@@ -95,7 +95,13 @@ pub(crate) async fn import(call: &mut NomadCall, name: &str) -> NomadAnswer {
                 None => call.called_node().unwrap_or_default(),
             },
         },
-        found => found?.key.clone(),
+        found => {
+            let record = found?;
+            if named_node.is_none() {
+                state.refuse_unnamed_import(record)?;
+            }
+            record.key.clone()
+        }
     };
     let volume = NamespacedName::new(&key.namespace, &key.name);
     let command = TransferCommand::Import {

@@ -116,6 +116,9 @@ impl LeaderUpkeep {
                 commands.push(WorkCommand::Volume(command));
             }
         }
+        if self.term.settings.role == AgentRole::Tasks && state.awaits_untrusted_rule() {
+            commands.push(WorkCommand::Untrusted(revoada_scheduler::UntrustedCommand::Enforce));
+        }
         self.judge(state, &mut commands);
         if self.nodes_checked.elapsed() >= LIVENESS_POLL_INTERVAL {
             self.nodes_checked = Instant::now();

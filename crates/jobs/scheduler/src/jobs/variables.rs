@@ -131,6 +131,7 @@ impl WorkState {
         for job in jobs {
             self.forget_job(&job.key);
         }
+        self.forget_untrusted_allowances(name);
         self.remove::<JobNamespace>(name);
         Ok(())
     }

@@ -63,6 +63,24 @@ impl NodeCondition {
         }
     }
 
+    /// Returns true if it holds, and names an untrusted node by a fact that the node cannot claim for itself.
+    pub fn asks_for_untrusted(&self, node: &WorkNode) -> bool {
+        let names = |target: &str, value: &str| {
+            matches!(target, "${node.unique.name}" | "${node.unique.id}") && !value.starts_with("${")
+        };
+        let asks = |target: &str, value: &str| names(target, value) || (target, value) == ("${node.trusted}", "false");
+        let (left, right) = (self.left.as_str(), self.right.as_str());
+        match self.operator.as_str() {
+            MATCHES_OPERATOR => self.terms.iter().any(|term| {
+                term.iter().all(|one| one.holds_on(node)) && term.iter().any(|one| one.asks_for_untrusted(node))
+            }),
+            "" | "=" | "==" | "is" => (asks(left, right) || asks(right, left)) && self.holds_on(node),
+            // A Pod's `In` with several names.
+            "set_contains_any" => names(left, right) && self.holds_on(node),
+            _ => false,
+        }
+    }
+
     fn holds_between(&self, left: &str, right: &str) -> bool {
         let is_member = |wanted: &str| left.split(',').any(|member| member.trim() == wanted.trim());
         match self.operator.as_str() {

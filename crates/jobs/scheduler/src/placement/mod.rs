@@ -4,4 +4,5 @@ pub(crate) mod constraints;
 pub(crate) mod ports;
 pub(crate) mod ranking;
 pub(crate) mod relocation;
+pub(crate) mod untrusted;
 pub(crate) mod version_ranges;

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use super::constraints::{NodeCondition, matches_pieces, resolve_target};
 use super::ports::ports_of;
+use super::untrusted::UntrustedAccess;
 use crate::memory::{NodeLoad, ResourceAmount};
 use crate::volumes::data_claims::{DataPin, volume_name};
 use crate::{
@@ -27,6 +28,7 @@ enum NodeRejection {
     /// It takes no allocations, or is not in the job's pool and datacenters.
     Outside,
     Condition(usize),
+    Untrusted,
     Drivers,
     Volumes,
     DistinctHosts,
@@ -93,6 +95,7 @@ pub(crate) struct NodeRanking {
     cores: u64,
     nodes: Vec<RankedNode>,
     conditions: Vec<NodeCondition>,
+    untrusted: UntrustedAccess,
     affinities: Vec<(NodeCondition, i64)>,
     spreads: Vec<(PropertyTally, GroupSpread)>,
     distinct_properties: Vec<(PropertyTally, u32)>,
@@ -135,6 +138,7 @@ impl NodeRanking {
             cores: sum(|task| task.resources.cores),
             nodes: nodes.collect(),
             conditions: Vec::new(),
+            untrusted: UntrustedAccess::of(state, &version.job, group),
             affinities: Vec::new(),
             spreads: Vec::new(),
             distinct_properties: Vec::new(),
@@ -326,6 +330,9 @@ impl NodeRanking {
         }
         if let Some(failed) = self.conditions.iter().position(|condition| !condition.holds_on(node)) {
             return Err(NodeRejection::Condition(failed));
+        }
+        if !self.untrusted.admits(node) {
+            return Err(NodeRejection::Untrusted);
         }
         let has_driver = |task: &TaskSpec| machine.drivers.get(&task.driver).is_some_and(|driver| driver.healthy);
         if !group.tasks.iter().all(has_driver) {
@@ -633,6 +640,7 @@ impl NodeRanking {
         let reason = match rejection {
             NodeRejection::Outside => return,
             NodeRejection::Condition(failed) => self.conditions[failed].to_string(),
+            NodeRejection::Untrusted => "untrusted node".to_owned(),
             NodeRejection::Drivers => "missing drivers".to_owned(),
             NodeRejection::Volumes => "missing compatible host volumes".to_owned(),
             NodeRejection::DistinctHosts => "distinct_hosts".to_owned(),

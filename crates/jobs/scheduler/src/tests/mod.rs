@@ -25,6 +25,7 @@ mod relocation;
 mod speed;
 mod transcripts;
 mod transfers;
+mod untrusted;
 mod volumes;
 
 use std::collections::BTreeMap;

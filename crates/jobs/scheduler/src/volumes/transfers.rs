@@ -326,6 +326,7 @@ impl WorkState {
         let record = self.get::<VolumeRecord>(volume).cloned();
         let record = record.ok_or_else(|| WorkRefused::NotFound(format!("there is no volume {:?}", volume.name)))?;
         let node = self.node_for(to)?;
+        self.refuse_unasked_data(Some(&*record), to)?;
         let (name, node_name) = (&volume.name, &node.name);
         let (users, beside) = (self.active_users(&record), self.data_beside(&record, &node));
         let is_misfit = |user: &ActiveUser| !NodeRanking::new(self, user.version.clone(), user.position).keeps(to);
@@ -373,6 +374,7 @@ impl WorkState {
 
     fn check_import(&self, volume: &VolumeKey, may_replace: bool) -> Result<(), WorkRefused> {
         let VolumeKey { namespace, name, node } = volume;
+        self.refuse_unasked_data(self.get::<VolumeRecord>(volume).map(Arc::as_ref), *node)?;
         // The scheduler does not know Kubernetes' namespaces.
         let report = self.memory.volume_reports.get(node);
         let is_of_kubernetes =

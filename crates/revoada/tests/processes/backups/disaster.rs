@@ -51,6 +51,7 @@ async fn three_new_machines_restore_the_application_with_its_rows_and_its_image(
     );
     first.write("shop.yaml", &format!("{SHOP}volumes: {{rows: {{}}}}\n"));
     first.write("agents.yaml", &AGENTS.replace("HOST_PATH", host_path.to_str().unwrap()));
+    first.revoada("job untrusted allow agents");
     first.does("revoada --dir node apply -f shop.yaml; revoada --dir node apply -f agents.yaml");
     first.prints("revoada --dir node logs job/shop", "rows xi.").await;
     for node in ["node-1", "node-2", "node-3", "rack-1"] {

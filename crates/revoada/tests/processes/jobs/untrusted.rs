@@ -29,6 +29,11 @@ pub fn first(site: &Site) -> Machine {
 
 /// Runs a task on the node `rack4-1`, and returns its process. It ends by itself if the test fails.
 pub async fn run_task(site: &Site, first: &Machine) -> String {
+    run_task_where(site, first, "=").await
+}
+
+/// Does the same with another operator in the constraint on the node's name.
+async fn run_task_where(site: &Site, first: &Machine, operator: &str) -> String {
     let (file, pid) = (
         site.folder.path().join("job.nomad.hcl"),
         site.folder.path().join("task"),
@@ -36,6 +41,7 @@ pub async fn run_task(site: &Site, first: &Machine) -> String {
     let job = r#"job "one" {
       constraint {
         attribute = "${node.unique.name}"
+        operator  = "OPERATOR"
         value     = "rack4-1"
       }
       group "g" {
@@ -53,6 +59,7 @@ pub async fn run_task(site: &Site, first: &Machine) -> String {
         }
       }
     }"#;
+    let job = job.replace("OPERATOR", operator);
     fs::write(&file, job.replace("PID", pid.to_str().unwrap())).unwrap();
     first.does(&["apply", "-f", file.to_str().unwrap()], "");
     until("the task runs", PATIENCE, async || {
@@ -124,6 +131,24 @@ async fn machines_of_one_token_only_run_work_until_they_are_trusted_and_are_remo
     })
     .await;
     assert!(first.sees(&["node-1"]).await.untrusted.is_empty());
+}
+
+#[tokio::test]
+async fn a_job_that_does_not_ask_runs_on_an_untrusted_node_only_while_it_has_an_allowance() {
+    let site = Site::new();
+    let (first, other) = (first(&site), site.machine("b"));
+    other.does(&["join"], &first.token(&["--uses", "2", "--name", "rack4-{}"]));
+    first.does(&["job", "untrusted", "allow", "one"], "");
+    let listed = first.does(&["job", "untrusted", "list"], "");
+    assert_eq!(listed, "the job one of the namespace default\n");
+    let task = run_task_where(&site, &first, "regexp").await;
+    first.does(&["job", "untrusted", "revoke", "one", "--yes"], "");
+    until("the task has ended, and the job says why", PATIENCE, async || {
+        let status = String::from_utf8_lossy(&first.run(&["job", "status", "one"], "").stdout).into_owned();
+        let is_explained = status.contains("does not ask for 1 untrusted node");
+        (is_explained && !is_alive(&task)).then_some(()).ok_or(status)
+    })
+    .await;
 }
 
 #[tokio::test]

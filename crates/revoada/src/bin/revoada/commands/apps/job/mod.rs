@@ -30,6 +30,7 @@ mod session;
 mod status;
 pub mod submit;
 pub mod tasks;
+pub mod untrusted;
 pub mod volume_checks;
 pub mod work;
 
@@ -140,6 +141,8 @@ pub enum JobSubcommand {
     Restore(restore::JobRestoreArguments),
     /// Spreads replicas over the nodes again, after a machine has returned
     Rebalance(rebalance::RebalanceArguments),
+    /// Allows jobs on untrusted nodes, or lists the allowances
+    Untrusted(untrusted::UntrustedArguments),
     /// Abandons a job's data on a node, so that the job can start elsewhere
     ReleaseData(ReleaseArguments),
     /// Prints NOMAD_ADDR and NOMAD_TOKEN for Nomad's tools
@@ -208,6 +211,7 @@ pub async fn run(context: &CommandContext, mut arguments: JobArguments) -> Comma
         }
         JobSubcommand::Restore(arguments) => Box::pin(restore::run(context, arguments)).await,
         JobSubcommand::Rebalance(arguments) => rebalance::run(context, arguments).await,
+        JobSubcommand::Untrusted(arguments) => Box::pin(untrusted::run(context, arguments)).await,
         JobSubcommand::ReleaseData(arguments) => release_data(context, &arguments).await,
         JobSubcommand::Env => environment::run(context).await,
     }

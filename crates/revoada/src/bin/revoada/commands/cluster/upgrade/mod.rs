@@ -120,6 +120,7 @@ pub async fn run(context: &CommandContext, arguments: &UpgradeArguments) -> Comm
     // question.
     let upgrade = status.cluster.upgrade.as_ref();
     if upgrade.is_some_and(|upgrade| upgrade.waits_for.is_empty()) {
+        Box::pin(crate::commands::apps::job::untrusted::before_finish(context)).await?;
         Box::pin(large_paths.before_finish(context)).await?;
         context.confirm(&consequences(&status), yes).await?;
     }
