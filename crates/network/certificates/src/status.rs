@@ -169,16 +169,16 @@ impl CertificateStatus {
 
 impl CertificatesStatus {
     /// Returns the warning for `health`, about the certificate with a problem that ends first. Every user may read it, so it has no
-    /// reasons.
+    /// host names and no reasons.
     pub fn warning(&self, now_ms: u64) -> Option<String> {
-        let troubled = || self.hosts.iter().filter(|(_, status)| status.problem(now_ms).is_some());
-        let (host, first) = troubled().min_by_key(|(_, status)| status.expires_ms)?;
+        let troubled = || self.hosts.values().filter(|status| status.problem(now_ms).is_some());
+        let first = troubled().min_by_key(|status| status.expires_ms)?;
         let what = match first.expiry(now_ms) {
             Some(expiry) if first.error.is_some() => {
-                format!("the certificate of {host} {expiry}, and its successor has a problem")
+                format!("the certificate of 1 host {expiry}, and its successor has a problem")
             }
-            Some(expiry) => format!("the certificate of {host} {expiry}"),
-            None => format!("{host} has no certificate"),
+            Some(expiry) => format!("the certificate of 1 host {expiry}"),
+            None => "1 host has no certificate".to_owned(),
         };
         let others = match troubled().count() - 1 {
             0 => String::new(),
@@ -228,7 +228,7 @@ mod tests {
         let expected = [
             "expires in 30 days",
             "no such name; next attempt in 60 seconds",
-            "the certificate of a.org expires in 30 days, and its successor has a problem; `revoada ingress` shows more",
+            "the certificate of 1 host expires in 30 days, and its successor has a problem; `revoada ingress` shows more",
         ];
         assert_eq!(shown(&record, &settings, 60), expected);
     }
@@ -251,7 +251,7 @@ mod tests {
         let expected = [
             "expires in 20 days",
             "the certificate from the Secret tls expires in 20 days: replace it",
-            "the certificate of a.org expires in 20 days; `revoada ingress` shows more",
+            "the certificate of 1 host expires in 20 days; `revoada ingress` shows more",
         ];
         assert_eq!(shown(&record, &settings, 70), expected);
         assert_eq!(shown(&record, &settings, 93)[0], "expired 3 days ago");
@@ -264,6 +264,6 @@ mod tests {
         let [summary, problem, warning] = shown(&record, &CertificateSettings::default(), 0);
         assert_eq!(summary, "missing");
         assert!(problem.contains("--email"), "{problem}");
-        assert!(warning.starts_with("a.org has no certificate"), "{warning}");
+        assert!(warning.starts_with("1 host has no certificate"), "{warning}");
     }
 }
