@@ -29,7 +29,7 @@ impl Client {
     ) -> Result<T, ClientError> {
         let request = OutgoingRequest {
             timeout: self.options().long_answer_timeout,
-            mutation: matches!(operation, "enable" | "disable"),
+            mutation: matches!(operation, "enable" | "disable" | "rotate-ca"),
             ..self.post_json(format!("/v1/ingress/{operation}"), request)?
         };
         self.json(request).await

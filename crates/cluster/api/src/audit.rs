@@ -133,6 +133,7 @@ impl AuditedRequest {
             (_, "ingress", "settings" | "preview", _) => (Refused, "get", "IngressSettings", ""),
             (false, "ingress", "enable", _) => (Always, "enable", "IngressSettings", ""),
             (false, "ingress", "retry", _) => (Always, "retry", "Certificates", "ingress"),
+            (false, "ingress", "rotate-ca", _) => (Always, "rotate", "Certificates", "ingress"),
             (false, "ingress", "disable", _) => (Always, "disable", "IngressSettings", ""),
             (true, ..) | (_, "can" | "versions", ..) => (Refused, plain, path, ""),
             (_, "content", _, "") => (Always, "create", "File", parameter(uri, "name")),

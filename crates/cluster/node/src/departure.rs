@@ -35,7 +35,14 @@ pub(crate) async fn decide<R: Runtime>(
         // It waits for nothing, also not for an answer. A subsystem may still refuse it.
         return match blockers::<R>(subsystems, node, departure).await {
             Err(refusal) if refusal.kind == ErrorKind::Conflict => refusal.into(),
-            _ => grant(driver, node, request, user).await,
+            _ => {
+                if let Some(running) = subsystems.running() {
+                    for subsystem in &*running {
+                        subsystem.note_forced_removal(node).await;
+                    }
+                }
+                grant(driver, node, request, user).await
+            }
         };
     }
     // A request that will be refused is refused before a subsystem changes anything. A drained node may have Pods left.

@@ -79,6 +79,9 @@ pub trait Subsystem: Send + Sync {
         Ok(Vec::new())
     }
 
+    /// Records what a node takes with it. The leader calls it just before it grants a forced removal, which may still fail.
+    async fn note_forced_removal(&self, _node: NodeId) {}
+
     /// Gives up whatever needs a feature level below `level`. The leader calls it before `upgrade finish` raises the level.
     ///
     /// # Errors

@@ -3,6 +3,7 @@
 //! An issuer lives for one term of a leader. It reads the records once, and is their only writer until a write fails. Then its
 //! caller drops it, and the next issuer continues from the stored records.
 
+mod rotation;
 mod state;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +22,6 @@ use tokio::sync::{Notify, watch};
 
 use self::state::{IssuerState, RecordChanges};
 use crate::acme::{self, AcmeFailure, CaClient, CertificateOrder, OrderProgress, StoredAccount};
-use crate::local_ca::LocalCa;
 use crate::names::without_wildcard;
 use crate::plan::{self, CertificateStep};
 use crate::record::{CertificateRecord, IssuedCertificate, PendingOrder};
@@ -137,6 +137,7 @@ impl CertificateIssuer {
                 local_ca,
                 records,
                 refusals: BTreeMap::new(),
+                exposed_roots: BTreeSet::new(),
                 stopped: None,
             }),
             writing: tokio::sync::Mutex::default(),
@@ -205,13 +206,7 @@ impl CertificateIssuer {
         let stored = self.state.lock().local_ca.clone();
         let local_ca = match stored {
             Some(local_ca) => local_ca,
-            None => {
-                let created = LocalCa::create(now_ms).map_err(|error| IssuerStopped {
-                    reason: format!("cannot create the local CA: {error}"),
-                })?;
-                self.write(vec![RecordWrite::of(LOCAL_CA, Some(&created))]).await?;
-                self.state.lock().local_ca.insert(created).clone()
-            }
+            None => self.create_local_ca(now_ms).await?,
         };
         let changes = self.state.lock().changes(&local_ca, now_ms);
         let is_changed = !changes.is_empty();

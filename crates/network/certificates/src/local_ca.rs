@@ -35,6 +35,9 @@ pub(crate) enum SigningError {
 pub(crate) struct LocalCa {
     pub root: String,
     key: String,
+    /// Number of the CAs that it has replaced.
+    #[serde(default, skip_serializing_if = "crate::record::is_first_generation")]
+    pub generation: u32,
 }
 
 fn parameters(name: String, now_ms: u64, valid_ms: u64) -> CertificateParams {
@@ -70,6 +73,7 @@ impl LocalCa {
         Ok(Self {
             root: root_parameters(&key, now_ms).self_signed(&key)?.pem(),
             key: key.serialize_pem(),
+            generation: 0,
         })
     }
 

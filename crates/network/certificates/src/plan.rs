@@ -190,6 +190,7 @@ impl IssuedCertificate {
             obtained_ms: now_ms,
             renew_ms: 0,
             ask_ms: directory.map(|_| now_ms),
+            generation: 0,
         };
         issued.renew_ms = two_thirds_ms.max(issued.earliest_renewal_ms());
         issued

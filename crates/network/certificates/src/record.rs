@@ -41,6 +41,13 @@ pub(crate) struct IssuedCertificate {
     pub renew_ms: u64,
     /// The time at which the CA is asked when to renew; none if it offers no renewal information.
     pub ask_ms: Option<u64>,
+    /// The generation of the local CA that has signed it.
+    #[serde(default, skip_serializing_if = "is_first_generation")]
+    pub generation: u32,
+}
+
+pub(crate) const fn is_first_generation(generation: &u32) -> bool {
+    *generation == 0
 }
 
 /// An order that the CA has accepted.

@@ -125,7 +125,7 @@ impl IngressNode {
                     Ok(answer) if answer.status() != StatusCode::MISDIRECTED_REQUEST => return Ok(answer),
                     Ok(_) => {}
                     Err(error) => {
-                        let is_open = matches!(operation, "enable" | "disable")
+                        let is_open = matches!(operation, "enable" | "disable" | "rotate-ca")
                             && matches!(error, revoada_rpc::RpcError::Broken(_));
                         let kind = if is_open {
                             ErrorKind::OutcomeUnknown

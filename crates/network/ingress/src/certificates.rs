@@ -5,6 +5,7 @@
 
 mod delivery;
 mod leader;
+mod local_ca;
 mod secrets;
 
 use std::sync::Arc;
@@ -12,6 +13,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
+use revoada_attest::NodeId;
 use revoada_certificates::{CertificatesStatus, TlsSecret};
 use revoada_core::error::ErrorKind;
 use revoada_mesh::keyspace::WallClock;
@@ -132,6 +134,10 @@ impl Subsystem for IngressCertificates {
         };
         // A failing check would stop rolling restarts, which cannot help.
         Vec::from_iter(warning.map(|warning| HealthCheck::warning(NAME, &warning)))
+    }
+
+    async fn note_forced_removal(&self, node: NodeId) {
+        self.0.record_exposure(node).await;
     }
 
     async fn run(&self, _: CancellationToken) {

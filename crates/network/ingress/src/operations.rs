@@ -25,7 +25,7 @@ use crate::term::{FollowedKubernetes, IngressLeader};
 use crate::view::{IngressView, row_of};
 
 /// The operations that only administrators may ask for.
-pub(crate) const OPERATIONS: [&str; 5] = ["settings", "preview", "enable", "disable", "retry"];
+pub(crate) const OPERATIONS: [&str; 6] = ["settings", "preview", "enable", "disable", "retry", "rotate-ca"];
 
 impl IngressLeader {
     async fn newest(&self) -> Result<Arc<WorkState>, IngressFailure> {
@@ -112,6 +112,15 @@ impl IngressNode {
                 json!(self.configure(leader, settings.to_record(self.is_local())).await?)
             }
             ("retry", _) => json!(self.certificates.retry(&read_json::<String>(body).await?).await?),
+            ("rotate-ca", record) => {
+                let finished = state.require_finished_upgrade("the rotation of the local CA");
+                finished.map_err(WorkFailure::from)?;
+                if !record.is_some_and(|record| record.is_enabled) {
+                    let why = "the ingress is not enabled: run `revoada ingress enable` first";
+                    return Err(IngressFailure::new(ErrorKind::Conflict, why));
+                }
+                json!(self.certificates.rotate_local_ca().await?)
+            }
             ("disable", None) => json!(IngressStatus::default()),
             ("disable", Some(record)) => {
                 let disabled = IngressRecord {

@@ -1,6 +1,6 @@
 //! An issuer's copy of the records, and what follows from them for all hosts together.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::{CertificateDemand, IssuerStopped};
@@ -12,6 +12,8 @@ use crate::{CertificateStatus, CertificatesStatus, PublishedCertificates};
 
 /// The most records in one write.
 const WRITES_MAX: usize = 16;
+const EXPOSED_WARNING: &str = "a node that was removed by force has the key of the local CA: run `revoada ingress ca --rotate`, \
+                               and replace the root certificate in your clients";
 
 pub(super) struct IssuerState {
     pub demand: Arc<CertificateDemand>,
@@ -19,6 +21,8 @@ pub(super) struct IssuerState {
     pub records: BTreeMap<String, CertificateRecord>,
     /// The reasons why hosts do not use their Secrets.
     pub refusals: BTreeMap<String, String>,
+    /// The roots of local CAs whose keys a removed node has.
+    pub exposed_roots: BTreeSet<String>,
     /// The first write that has failed.
     pub stopped: Option<IssuerStopped>,
 }
@@ -41,18 +45,26 @@ impl IssuerState {
             let is_local = |record: &_| {
                 plan::next_step(host, record, &demand.settings, now_ms) == Some(CertificateStep::IssueLocally)
             };
-            if changes.len() == WRITES_MAX || choice.own == before.own && !is_local(before) {
+            let is_of_former_ca = (before.issued.as_ref())
+                .is_some_and(|issued| issued.directory.is_none() && issued.generation != local_ca.generation);
+            if changes.len() == WRITES_MAX || choice.own == before.own && !is_local(before) && !is_of_former_ca {
                 continue;
             }
             let mut record = CertificateRecord {
                 own: choice.own,
                 ..before.clone()
             };
+            if is_of_former_ca {
+                (record.issued, record.failure) = (None, None);
+            }
             if is_local(&record) {
                 match local_ca.issue(host, now_ms) {
                     Ok(certificate) => {
-                        (record.issued, record.failure) =
-                            (Some(IssuedCertificate::new(None, certificate, now_ms)), None)
+                        let issued = IssuedCertificate {
+                            generation: local_ca.generation,
+                            ..IssuedCertificate::new(None, certificate, now_ms)
+                        };
+                        (record.issued, record.failure) = (Some(issued), None);
                     }
                     Err(error) => {
                         let failure = AcmeFailure::refusal(format!("the local CA cannot certify this name: {error}"));
@@ -118,6 +130,13 @@ impl IssuerState {
             PendingChallenge::Dns { .. } => None,
         });
         let certificates = routed().filter_map(|(host, record)| Some((host, record.served(now_ms)?)));
-        before.next(certificates, challenges.collect(), self.status(now_ms).warning(now_ms))
+        before.next(certificates, challenges.collect(), self.warning(now_ms))
+    }
+
+    fn warning(&self, now_ms: u64) -> Option<String> {
+        let is_exposed = (self.local_ca.as_ref()).is_some_and(|local_ca| self.exposed_roots.contains(&local_ca.root));
+        let of_ca = is_exposed.then(|| EXPOSED_WARNING.to_owned());
+        let warnings = of_ca.into_iter().chain(self.status(now_ms).warning(now_ms));
+        warnings.reduce(|first, second| format!("{first}; {second}"))
     }
 }

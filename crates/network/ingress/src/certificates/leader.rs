@@ -207,6 +207,7 @@ impl CertificatesNode {
             ))
         });
         let issuer = CertificateIssuer::open(cluster.clone(), records, demand_of(&committed, &secrets))?;
+        issuer.set_exposed_roots(self.exposed_roots());
         let term = Arc::new(IssuerTerm { issuer, cluster });
         *self.term.lock() = Some(term.clone());
         let mut running = std::pin::pin!(term.issuer.run());
@@ -220,6 +221,7 @@ impl CertificatesNode {
                 let reason = "a restore or another leader has taken the records".to_owned();
                 return Err(IssuerStopped { reason });
             }
+            term.issuer.set_exposed_roots(self.exposed_roots());
             let Some(newest) = self.enabled() else { continue };
             if has_new_secrets || newest != committed {
                 committed = newest;

@@ -49,6 +49,27 @@ async fn served_by_all(name: &str, trust: &ServerTrust) -> CertificateDer<'stati
 }
 
 #[tokio::test]
+async fn all_nodes_serve_certificates_of_the_new_local_ca_after_a_rotation() {
+    let test = "all_nodes_serve_certificates_of_the_new_local_ca_after_a_rotation";
+    if let Some(missing) = Hosts::missing_without_cuts() {
+        return not_run(test, &missing);
+    }
+    let (lan, host) = (Lan::new(), "web.shop.internal");
+    let rig = lan.cluster(declare_steady).await;
+    patiently(&rig, 0, &["ingress", "enable", "--yes"]).await;
+    route(&rig, 0, &[host]).await;
+    let old = ServerTrust::Pem(patiently(&rig, 0, &["ingress", "ca"]).await);
+    served_by_all(host, &old).await;
+    let unconfirmed = rig.command(0, &["ingress", "ca", "--rotate"]).output().unwrap();
+    assert_eq!(unconfirmed.status.code(), Some(2), "{}", printed(&unconfirmed));
+
+    let new = patiently(&rig, 1, &["ingress", "ca", "--rotate", "--yes"]).await;
+    assert_eq!(patiently(&rig, 2, &["ingress", "ca"]).await, new);
+    served_by_all(host, &ServerTrust::Pem(new)).await;
+    assert!(certificate_at(https_of(0), host, old).is_err());
+}
+
+#[tokio::test]
 #[ignore = "needs REVOADA_PEERS"]
 async fn all_nodes_serve_the_same_certificates_also_after_the_leader_dies_during_an_order() {
     let test = "all_nodes_serve_the_same_certificates_also_after_the_leader_dies_during_an_order";

@@ -127,6 +127,22 @@ pub async fn print_local_ca(context: &CommandContext) -> Result<(), CliError> {
     }
 }
 
+/// Replaces the local CA, and prints the new root certificate.
+pub async fn rotate_local_ca(context: &CommandContext, yes: bool) -> Result<(), CliError> {
+    let question =
+        "the local CA will be replaced, and clients will refuse all private names until they trust the new root";
+    context.confirm(question, yes).await?;
+    let root: String = context
+        .call(async |client| client.ingress_operation("rotate-ca", &Value::Null).await)
+        .await?;
+    if !context.out.is_json() {
+        crate::output::note(
+            "the local CA is replaced: give this root to your clients, and remove the old one from them",
+        );
+    }
+    context.out.value(&json!({ "certificate": root }), || root.clone())
+}
+
 /// Ends the pause after a failed order.
 pub async fn retry(context: &CommandContext, host: &str) -> Result<(), CliError> {
     let request = json!(host.to_ascii_lowercase());

@@ -49,8 +49,15 @@ enum IngressSubcommand {
     /// Tests DNS, ports, certificate and replicas of a route
     Check(check::CheckArguments),
     /// Prints the root certificate of the CA for private names
-    #[command(after_help = "Examples:\n  revoada ingress ca > ca.pem")]
-    Ca,
+    #[command(after_help = "Examples:\n  revoada ingress ca > ca.pem\n  revoada ingress ca --rotate > ca.pem")]
+    Ca {
+        /// Replaces the CA and all its certificates first
+        #[arg(long)]
+        rotate: bool,
+        /// Does not ask for confirmation
+        #[arg(long, requires = "rotate")]
+        yes: bool,
+    },
     /// Asks the CA again for a certificate whose order has failed
     #[command(after_help = "Examples:\n  revoada ingress retry shop.example.org")]
     Retry {
@@ -66,7 +73,10 @@ pub async fn run(context: &CommandContext, arguments: IngressArguments) -> Comma
         IngressSubcommand::Enable(arguments) => Box::pin(settings::enable(context, *arguments)).await,
         IngressSubcommand::Disable(arguments) => Box::pin(settings::disable(context, &arguments)).await,
         IngressSubcommand::Check(arguments) => Box::pin(check::run(context, &arguments)).await,
-        IngressSubcommand::Ca => certificates::print_local_ca(context).await.map(|()| CommandExit::Done),
+        IngressSubcommand::Ca { rotate: true, yes } => certificates::rotate_local_ca(context, yes)
+            .await
+            .map(|()| CommandExit::Done),
+        IngressSubcommand::Ca { .. } => certificates::print_local_ca(context).await.map(|()| CommandExit::Done),
         IngressSubcommand::Retry { host } => certificates::retry(context, &host).await.map(|()| CommandExit::Done),
     }
 }
