@@ -24,6 +24,7 @@ mod read;
 mod refusal;
 mod reports;
 mod routes;
+mod shown;
 mod streams;
 #[cfg(test)]
 mod tests;

@@ -164,6 +164,7 @@ pub fn admit_job(job: Value, target: JobTarget<'_>) -> Result<AdmittedJob, Inval
         return Err(InvalidJob::of(&format!("Invalid job type: {kind:?}")));
     }
     let job = JobDocument::parse(whole.clone()).map_err(|error| InvalidJob::of(&error.to_string()))?;
+    crate::masks::refuse_masks(&job)?;
     if job.text().len() > JOB_BYTES_MAX {
         return Err(too_large());
     }

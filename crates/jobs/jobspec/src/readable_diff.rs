@@ -133,13 +133,13 @@ fn outline(block: &Value) -> Map<String, Value> {
     block.as_object().into_iter().flatten().filter_map(field).collect()
 }
 
-fn is_secret_name(name: &str) -> bool {
+pub(crate) fn is_secret_name(name: &str) -> bool {
     let name = name.to_lowercase();
     SECRET_WORDS.iter().any(|word| name.contains(word))
 }
 
 /// Masks the password in each URL of a text, and the rest of each line after `NAME=` or `NAME: ` with a secret name.
-fn without_passwords(text: &str) -> String {
+pub(crate) fn without_passwords(text: &str) -> String {
     let mask_line = |line: &str| {
         let mut pieces = line.split("://");
         let mut masked = pieces.next().unwrap_or_default().to_owned();

@@ -27,7 +27,7 @@ pub(crate) fn list_of(view: &ReadView, allocations: &mut dyn Iterator<Item = &Ar
     let allocations = allocations.map(|one| (by_age(one.indexes, one.id), one));
     view.list(allocations.collect(), &|one, form| match form {
         ItemForm::Listed => render::allocation_stub(&view.state, one, parts),
-        ItemForm::Whole => render::allocation(&view.state, one, true),
+        ItemForm::Whole => render::allocation(&view.state, one, Some(&view.standing)),
     })
 }
 
@@ -37,7 +37,11 @@ pub(crate) fn list(view: &ReadView) -> NomadAnswer {
 }
 
 pub(crate) fn get(view: &ReadView) -> NomadAnswer {
-    view.json(&render::allocation(&view.state, view.record("alloc")?, true))
+    view.json(&render::allocation(
+        &view.state,
+        view.record("alloc")?,
+        Some(&view.standing),
+    ))
 }
 
 pub(crate) async fn stop(call: &mut NomadCall, id: &str) -> NomadAnswer {

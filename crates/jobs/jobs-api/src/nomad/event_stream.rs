@@ -71,9 +71,16 @@ impl EventSelection {
         }
     }
 
-    fn render(&self, index: u64, events: &[&WorkEvent], state: &WorkState, now_ns: u64) -> String {
+    fn render(
+        &self,
+        index: u64,
+        events: &[&WorkEvent],
+        state: &WorkState,
+        standing: &CallerStanding,
+        now_ns: u64,
+    ) -> String {
         let Self::Log { is_json, is_plain, .. } = *self else {
-            let events = events.iter().map(|event| event.render(index, state));
+            let events = events.iter().map(|event| event.render(index, state, standing));
             return format!("{}\n", object! { Index: index, Events: events.collect::<Value>() });
         };
         let lines: String = events.iter().map(|event| log_line(event, now_ns, is_json)).collect();
@@ -162,7 +169,7 @@ impl EventListener {
         let render = move || {
             let events = batch.events[done..end].iter();
             let events: Vec<_> = events.filter(|event| selection.selects(event, &standing)).collect();
-            let line = (!events.is_empty()).then(|| selection.render(batch.index, &events, &state, now_ns));
+            let line = (!events.is_empty()).then(|| selection.render(batch.index, &events, &state, &standing, now_ns));
             Ok(line.unwrap_or_default())
         };
         self.call.server.offload(Box::new(render)).await

@@ -1,11 +1,13 @@
 //! An event as JSON, and as a line of a log.
 
 use revoada_scheduler::{NamespacedName, WorkId, WorkState};
+use revoada_store::access::CallerStanding;
 use serde_json::Value;
 
 use super::render;
 use crate::events::{EventSubject, WorkEvent};
 use crate::json::{null_if_empty, object_of, word_of};
+use crate::shown::ShownVersion;
 
 pub(crate) const NODE_TOPIC: &str = "Node";
 pub(crate) const JOB_TOPICS: [&str; 5] = ["Job", "Evaluation", "Deployment", "Allocation", "Service"];
@@ -71,12 +73,12 @@ impl WorkEvent {
             .collect()
     }
 
-    pub fn render(&self, index: u64, state: &WorkState) -> Value {
+    pub fn render(&self, index: u64, state: &WorkState, standing: &CallerStanding) -> Value {
         let payload = match &self.subject {
-            EventSubject::Job(job, version) => render::job(job, version),
+            EventSubject::Job(job, version) => render::job(job, &ShownVersion::new(standing, version)),
             EventSubject::Evaluation(one) => render::evaluation(one),
             EventSubject::Deployment(one) => render::deployment(one),
-            EventSubject::Allocation(one) => render::allocation(state, one, false),
+            EventSubject::Allocation(one) => render::allocation(state, one, None),
             EventSubject::Node(node) => render::node(node),
             EventSubject::Service(offer, indexes) => render::service(offer, *indexes),
         };

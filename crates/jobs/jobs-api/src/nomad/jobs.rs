@@ -12,6 +12,7 @@ use crate::call::NomadAnswer;
 use crate::json::{null_if_empty, object_of, strings_of};
 use crate::read::ReadView;
 use crate::refusal::NomadRefusal;
+use crate::shown::ShownVersion;
 
 fn named_job(view: &ReadView) -> Result<(&Arc<JobRecord>, &Arc<JobVersion>), NomadRefusal> {
     let (key, state) = (view.key(), &view.state);
@@ -26,13 +27,13 @@ pub(crate) fn list(view: &ReadView) -> NomadAnswer {
     let jobs = jobs.filter_map(|job| Some((by_name(&job.key), (job, view.state.newest_version(&job.key)?))));
     view.list(jobs.collect(), &|(job, version), form| match form {
         ItemForm::Listed => render::job_stub(job, version, with_meta),
-        ItemForm::Whole => render::job(job, version),
+        ItemForm::Whole => render::job(job, &ShownVersion::new(&view.standing, version)),
     })
 }
 
 pub(crate) fn get(view: &ReadView) -> NomadAnswer {
     let (job, version) = named_job(view)?;
-    view.json(&render::job(job, version))
+    view.json(&render::job(job, &ShownVersion::new(&view.standing, version)))
 }
 
 pub(crate) fn summary(view: &ReadView) -> NomadAnswer {
@@ -47,8 +48,8 @@ pub(crate) fn rebalance_step(view: &ReadView) -> NomadAnswer {
 
 pub(crate) fn versions(view: &ReadView) -> NomadAnswer {
     let (job, _) = named_job(view).map_err(|_| NomadRefusal::not_found("job versions not found"))?;
-    let versions: Vec<_> = view.state.versions_of(&job.key).rev().collect();
-    let diff = |pair: &[&Arc<JobVersion>]| revoada_jobspec::diff_jobs(Some(pair[1]), pair[0], None);
+    let versions = ShownVersion::all(&view.standing, &view.state, &job.key);
+    let diff = |pair: &[ShownVersion<'_>]| revoada_jobspec::diff_jobs(Some(&*pair[1]), &pair[0], None);
     let diffs = view.query.flag("diffs")?.then(|| versions.windows(2).map(diff));
     let mut answer = object! {
         Versions: versions.iter().map(|version| render::job(job, version)).collect::<Value>(),
@@ -68,7 +69,10 @@ pub(crate) fn submission(view: &ReadView) -> NomadAnswer {
     let number = view.query.number("version")?;
     let number = number.ok_or_else(|| NomadRefusal::bad_request("Unable to parse job submission version parameter"))?;
     let version = view.state.get::<JobVersion>(&(view.key(), number));
-    let found = version.and_then(|version| Some((version, version.source.as_ref()?)));
+    let version = version.map(|version| ShownVersion::new(&view.standing, version));
+    let found = version
+        .as_deref()
+        .and_then(|version| Some((version, version.source.as_ref()?)));
     let (version, source) = found.ok_or_else(|| NomadRefusal::not_found("job source not found"))?;
     view.json(&object! {
         Source: &*source.source, Format: &*source.format, Variables: &*source.variables,

@@ -67,7 +67,9 @@ pub(crate) fn allocations(view: &ReadView) -> NomadAnswer {
     let all = view.state.allocations_of_node(parse_id("node", &view.name)?);
     let visible = all.filter(|one| view.may_list_jobs(&one.job.namespace));
     let visible = visible.map(|one| (by_age(one.indexes, one.id), one));
-    view.list(visible.collect(), &|one, _| render::allocation(&view.state, one, true))
+    view.list(visible.collect(), &|one, _| {
+        render::allocation(&view.state, one, Some(&view.standing))
+    })
 }
 
 /// Returns the node that the parameter `node_id` names, or else the one that the client called.

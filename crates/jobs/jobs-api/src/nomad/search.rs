@@ -16,6 +16,7 @@ use crate::limits::{FUZZY_MATCHES_MAX, PREFIX_MATCHES_MAX};
 use crate::permission::NomadPermission;
 use crate::read::{ReadView, with_read_headers};
 use crate::refusal::NomadRefusal;
+use crate::shown::ShownVersion;
 
 const CONTEXTS: [&str; 11] = [
     "allocs",
@@ -164,7 +165,7 @@ fn fuzzy_matches(view: &ReadView, contexts: &[&'static str]) -> MatchesByContext
         match context {
             "jobs" => (state.all::<JobRecord>().filter(|job| view.lists(&job.key)))
                 .filter_map(|job| state.newest_version(&job.key))
-                .for_each(|version| search.offer_job(&version.job)),
+                .for_each(|version| search.offer_job(&ShownVersion::new(&view.standing, version).job)),
             "allocs" => (state.all::<Allocation>().filter(|one| view.lists(&one.job)))
                 .for_each(|one| search.offer(context, &one.name(), &[&one.job.namespace, &one.id.to_string()])),
             "nodes" if may_read_nodes(view) => {

@@ -5,12 +5,13 @@ use std::sync::Arc;
 use axum::body::Body;
 use revoada_core::access::AccessVerb;
 use revoada_core::error::ErrorKind;
-use revoada_jobspec::{AdmittedJob, InvalidJob, JobFileVariables, JobTarget, VariableFile};
+use revoada_jobspec::{AdmittedJob, InvalidJob, JobFileVariables, JobMasks, JobTarget, VariableFile};
 use revoada_scheduler::limits::JOB_BYTES_MAX;
 use revoada_scheduler::{
     DEFAULT_NAMESPACE, JobDocument, JobNamespace, JobRecord, JobRegistration, JobSource, JobVersion, NamespacedName,
     WorkCommand, WorkState,
 };
+use revoada_store::access::CallerStanding;
 use serde_json::Value;
 use serde_json::Value::Null;
 
@@ -22,6 +23,7 @@ use crate::json::{RequestFields, map_of, merged, null_if_empty, time_of};
 use crate::limits::JOB_BODY_BYTES_MAX;
 use crate::permission::{JOBS, NomadPermission};
 use crate::refusal::NomadRefusal;
+use crate::shown::ShownVersion;
 use crate::volumes::mirrors;
 
 const IMAGE_VOLUMES_BIND: &str = "from now on, a service whose image declares a volume stays on the node that has it; \
@@ -223,14 +225,20 @@ pub(crate) async fn plan(call: &mut NomadCall, body: Body, path_id: &str) -> Nom
     let plan = move || -> Result<Value, NomadRefusal> {
         let state = state.with_host_paths(&job, host_paths.as_ref())?;
         let node = crate::volumes::creation::planned_node(&state, &job, &new_volume, of_image.as_ref(), now_ns)?;
-        Ok(merged(plan_of(&state, job, with_diff, now_ns)?, node))
+        Ok(merged(plan_of(&state, &standing, job, with_diff, now_ns)?, node))
     };
     let plan = call.server.offload(Box::new(plan)).await?;
     let more = object! { Warnings: warnings_text(&warnings), Index: index };
     Ok(with_index(call.json(&merged(plan, more)), index))
 }
 
-fn plan_of(state: &WorkState, job: JobDocument, with_diff: bool, now_ns: u64) -> Result<Value, NomadRefusal> {
+fn plan_of(
+    state: &WorkState,
+    standing: &CallerStanding,
+    job: JobDocument,
+    with_diff: bool,
+    now_ns: u64,
+) -> Result<Value, NomadRefusal> {
     let plan = state.plan(job.clone(), now_ns)?;
     let old = state.newest_version(&job.key()).map(Arc::as_ref);
     let schedule = job.periodic.as_ref();
@@ -240,6 +248,9 @@ fn plan_of(state: &WorkState, job: JobDocument, with_diff: bool, now_ns: u64) ->
         version: old.map_or(0, |old| old.version + 1),
         ..JobVersion::default()
     };
+    let mut masks = JobMasks::default();
+    let shown_old = old.map(|old| ShownVersion::among(&mut masks, standing, old));
+    let shown_new = ShownVersion::among(&mut masks, standing, &new);
     let updates = map_of(&plan.updates, &|group| {
         object! {
             Ignore: group.ignore, Place: group.place, Migrate: group.migrate, Stop: group.stop,
@@ -250,7 +261,7 @@ fn plan_of(state: &WorkState, job: JobDocument, with_diff: bool, now_ns: u64) ->
         Annotations: object! { DesiredTGUpdates: updates, PreemptedAllocs: Null },
         FailedTGAllocs: render::failed_groups(&plan.failed), JobModifyIndex: old.map_or(0, |old| old.indexes.create),
         CreatedEvals: Null, NextPeriodicLaunch: time_of(launch_ns.unwrap_or(0)),
-        Diff: with_diff.then(|| revoada_jobspec::diff_jobs(old, &new, Some(&plan.updates))),
+        Diff: with_diff.then(|| revoada_jobspec::diff_jobs(shown_old.as_deref(), &shown_new, Some(&plan.updates))),
     })
 }
 

@@ -10,15 +10,17 @@ use super::time_text;
 use crate::call::NomadAnswer;
 use crate::read::ReadView;
 use crate::refusal::NomadRefusal;
+use crate::shown::ShownVersion;
 
 /// Lists the kept versions of a job, newest first.
 pub(crate) fn list(view: &ReadView) -> NomadAnswer {
     let (key, state, from) = (view.key(), &*view.state, view.query.number("from")?);
-    let found = state.get::<JobRecord>(&key).zip(state.newest_version(&key));
+    let versions = ShownVersion::all(&view.standing, state, &key);
+    let found = state.get::<JobRecord>(&key).zip(versions.first());
     let (job, newest) = found.ok_or_else(NomadRefusal::job_not_found)?;
-    let reports = state.versions_of(&key).rev().map(|version| {
+    let reports = versions.iter().map(|version| {
         let base = from.or(version.version.checked_sub(1));
-        let base = base.and_then(|base| state.get::<JobVersion>(&(key.clone(), base)));
+        let base = base.and_then(|base| versions.iter().find(|other| other.version == base));
         let mut deployments = state
             .deployments_of_job(&key)
             .filter(|one| one.job_modify_index == version.indexes.create);

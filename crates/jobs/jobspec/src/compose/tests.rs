@@ -1,6 +1,7 @@
 mod encodings;
 mod extension;
 mod loading;
+mod masks;
 mod mounts;
 mod networks;
 mod reference;

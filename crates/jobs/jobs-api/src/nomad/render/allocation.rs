@@ -4,11 +4,13 @@ use revoada_scheduler::{
     AllocatedPort, Allocation, ClientStatus, JobRecord, JobType, NamespaceService, PlacementMetrics, RecordIndexes,
     TaskEvent, TaskGroup, TaskState, WorkState,
 };
+use revoada_store::access::CallerStanding;
 use serde_json::Value;
 use serde_json::Value::Null;
 
 use super::with_indexes;
 use crate::json::{empty_list, id_of, map_of, merged, null_if_empty, object_of, signed, strings_of, time_of, word_of};
+use crate::shown::ShownVersion;
 
 /// The optional parts of a stub.
 #[derive(Debug, Clone, Copy)]
@@ -174,12 +176,12 @@ pub(crate) fn allocation_stub(state: &WorkState, allocation: &Allocation, parts:
 }
 
 /// Returns the job of an allocation. If it is no longer kept, returns the fields without which the `nomad` command panics.
-fn job_of(state: &WorkState, allocation: &Allocation) -> Value {
+fn job_of(state: &WorkState, allocation: &Allocation, reader: &CallerStanding) -> Value {
     if let Some((record, version)) = state
         .get::<JobRecord>(&allocation.job)
         .zip(state.version_of(allocation))
     {
-        return super::job(record, version);
+        return super::job(record, &ShownVersion::new(reader, version));
     }
     let tasks = allocation.reserved.keys().map(|name| object! { Name: &**name });
     let group = object! { Name: &*allocation.group, Count: 0, Tasks: tasks.collect::<Value>() };
@@ -190,8 +192,8 @@ fn job_of(state: &WorkState, allocation: &Allocation) -> Value {
     }
 }
 
-/// Renders a whole allocation. Events leave out its job.
-pub(crate) fn allocation(state: &WorkState, allocation: &Allocation, with_job: bool) -> Value {
+/// Renders a whole allocation, with its job as `job_reader` may see it. Events leave out the job.
+pub(crate) fn allocation(state: &WorkState, allocation: &Allocation, job_reader: Option<&CallerStanding>) -> Value {
     let group = group_of(state, allocation);
     let tasks = allocation.reserved.iter().map(|(name, task)| {
         let limit = object! { MemoryMaxMB: memory_max_mb(group, name) };
@@ -207,7 +209,7 @@ pub(crate) fn allocation(state: &WorkState, allocation: &Allocation, with_job: b
     };
     let with_networks = |resources| merged(resources, object! { Networks: networks(allocation, group) });
     let more = object! {
-        Job: with_job.then(|| job_of(state, allocation)),
+        Job: job_reader.map(|reader| job_of(state, allocation, reader)),
         Resources: with_networks(resources(cpu_mhz, memory_mb, allocation.disk_mb)),
         SharedResources: with_networks(resources(0, 0, allocation.disk_mb)), TaskResources: object_of(tasks.collect()),
         AllocatedResources: allocated_resources(allocation, group),

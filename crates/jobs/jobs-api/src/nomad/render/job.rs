@@ -8,6 +8,7 @@ use serde_json::Value::Null;
 
 use super::with_indexes;
 use crate::json::{id_of, map_of, merged, null_if_empty, strings_of, time_of, word_of};
+use crate::shown::ShownVersion;
 
 /// Returns the fields of a version that the server keeps.
 fn kept_fields(record: &JobRecord, version: &JobVersion) -> Value {
@@ -24,7 +25,7 @@ fn kept_fields(record: &JobRecord, version: &JobVersion) -> Value {
     }
 }
 
-pub(crate) fn job(record: &JobRecord, version: &JobVersion) -> Value {
+pub(crate) fn job(record: &JobRecord, version: &ShownVersion<'_>) -> Value {
     let more = object! {
         Stable: version.stable, Version: version.version,
         Payload: Some(&*version.payload).filter(|payload| !payload.is_empty()),
