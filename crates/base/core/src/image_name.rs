@@ -5,6 +5,8 @@
 
 /// The registry of names that have none.
 pub const DOCKER_HUB: &str = "docker.io";
+/// The port that names the cluster's registry in an image, whichever port a node has.
+pub const USUAL_REGISTRY_PORT: u16 = 5555;
 
 /// An image's name, split after its registry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,6 +35,11 @@ impl<'a> RegistryAndPath<'a> {
             false => self.path.to_owned(),
         }
     }
+}
+
+/// Returns the namespace of a repository of the cluster's registry: the first component of its name.
+pub fn namespace_of_repository(repository: &str) -> &str {
+    repository.split_once('/').map_or("default", |(first, _)| first)
 }
 
 /// Returns true for the hosts by which an image names the registry of its own machine.

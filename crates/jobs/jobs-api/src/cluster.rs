@@ -9,6 +9,8 @@ use axum::response::Response;
 use revoada_scheduler::{JobDocument, WorkCommand, WorkId, WorkOutcome, WorkRefused, WorkState};
 use tokio::sync::watch;
 
+use crate::image_access::RegistryNames;
+
 /// This node does not lead any more, or has no majority. Nothing was changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("No cluster leader")]
@@ -68,6 +70,11 @@ pub trait JobsCluster: Send + Sync {
     /// without a registry returns it as it is.
     async fn with_image_digests(&self, job: JobDocument) -> Result<JobDocument, WorkFailure> {
         Ok(job)
+    }
+
+    /// Returns the names of the cluster's registry; none if it has no registry.
+    fn registry_names(&self) -> Option<RegistryNames> {
+        None
     }
 
     /// Sends a request to the agent of a node, which trusts it. Both bodies are streams.

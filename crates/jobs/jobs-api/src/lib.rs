@@ -14,6 +14,7 @@ mod cluster;
 mod events;
 mod host_access;
 mod host_paths;
+mod image_access;
 mod limits;
 mod machine_checks;
 mod network;
@@ -34,5 +35,6 @@ mod volumes;
 
 pub use cluster::{JobsCluster, JobsMember, JobsUnavailable, WorkFailure};
 pub use host_paths::survey_host_paths;
+pub use image_access::{RegistryNames, UsedImage};
 pub use nomad::variables::{PrivilegedReader, reader_with_host_options};
 pub use routes::NomadApi;

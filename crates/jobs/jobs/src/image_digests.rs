@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::io;
 
 use async_trait::async_trait;
+use revoada_jobs_api::RegistryNames;
 use revoada_scheduler::{JobDocument, MetaEntry, RecordedImage, TaskGroup, TaskSpec};
 
 use crate::image_names::image_of;
@@ -19,6 +20,9 @@ pub trait PushedTags: Send + Sync {
     /// # Errors
     /// The registry's records cannot be read.
     async fn digest_of(&self, image: &str) -> io::Result<Option<String>>;
+
+    /// Returns the names under which jobs reach the registry.
+    fn names(&self) -> RegistryNames;
 }
 
 fn tasks_of(job: &JobDocument) -> impl Iterator<Item = (&TaskGroup, &TaskSpec)> {
@@ -78,6 +82,10 @@ mod tests {
     impl PushedTags for OneTag {
         async fn digest_of(&self, image: &str) -> io::Result<Option<String>> {
             Ok(self.0.filter(|_| image == "shop:1").map(str::to_owned))
+        }
+
+        fn names(&self) -> RegistryNames {
+            RegistryNames::default()
         }
     }
 

@@ -38,7 +38,7 @@ pub use revoada_agent::{
 pub use revoada_agent::{
     HostPathFacts, HostPathQuestion, HostPathRestoreOrder, NodeArchiveEvent, NodeArchiveOrder, OrderedHostPath,
 };
-pub use revoada_jobs_api::{JobsMember, WorkFailure};
+pub use revoada_jobs_api::{JobsMember, RegistryNames, WorkFailure};
 pub use revoada_scheduler::{HostVolume, WorkId};
 pub use roster::WorkRoster;
 pub use service::{JobsService, JobsSettings};

@@ -235,6 +235,7 @@ impl RunningBackend {
             admit_job(job, target).map(|admitted| (admitted.job, secrets))
         });
         let (job, secrets) = admitted.await.map_err(refused)?;
+        self.require_images(reference, &job).await?;
         let options = host_options(&job);
         let matters = !options.is_empty() || !secrets.is_empty();
         let has_host_access = matters
@@ -259,6 +260,21 @@ impl RunningBackend {
             author: self.author.to_string(),
             has_host_access,
         })
+    }
+
+    /// Returns an error unless the author may pull all images that a job takes from the cluster's registry.
+    async fn require_images(&self, reference: &ResourceRef, job: &JobDocument) -> Result<(), StoreError> {
+        let (HostAccess::ByRolesOf(user), Some(tags)) = (&self.host_access, &self.settings.tags) else {
+            return Ok(());
+        };
+        for image in tags.names().used_by(job) {
+            let state = self.settings.access.newest().await?;
+            let (subject, request) = (AccessSubject::User(user), image.request());
+            if !state.policy().authorize(subject, &request).is_allowed() {
+                return Err(StoreError::denied(format_args!("{reference}: {}", image.refusal(user))));
+            }
+        }
+        Ok(())
     }
 
     /// Reads the ConfigMaps, Secrets and claims of a resource: from the same request, or else from the store.

@@ -15,6 +15,7 @@ use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use revoada_content::ContentError;
 use revoada_core::Digest;
 use revoada_core::access::{AccessRequest, AccessVerb, GROUP, IMAGES, OPERATOR, token_digest};
+use revoada_core::image_name::namespace_of_repository;
 use revoada_store::access::users::TOKEN_PREFIX;
 use revoada_store::access::{AuthenticatedCaller, CallerApi, Credential};
 use serde_json::json;
@@ -195,7 +196,7 @@ pub fn on_repository(verb: AccessVerb, repository: &str) -> AccessRequest<'_> {
         verb,
         group: GROUP,
         resource: IMAGES,
-        namespace: repository.split_once('/').map_or("default", |(first, _)| first),
+        namespace: namespace_of_repository(repository),
         name: repository,
     }
 }

@@ -5,7 +5,7 @@ use std::io;
 use async_trait::async_trait;
 use revoada_content::{ContentService, ImageReference};
 use revoada_core::image_name::RegistryAndPath;
-use revoada_jobs::{LoopbackRegistry, PushedTags};
+use revoada_jobs::{LoopbackRegistry, PushedTags, RegistryNames};
 
 use super::image_names::needed;
 
@@ -36,5 +36,13 @@ impl PushedTags for RegistryTags {
         Ok(record
             .map_err(io::Error::other)?
             .map(|record| record.blob.digest.to_string()))
+    }
+
+    fn names(&self) -> RegistryNames {
+        let upstreams = self.content.strategy().upstream_registries();
+        RegistryNames {
+            port: self.port,
+            mirror_prefixes: upstreams.iter().map(|upstream| upstream.prefix()).collect(),
+        }
     }
 }

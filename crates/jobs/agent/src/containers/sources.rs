@@ -10,15 +10,13 @@ use axum::body::Body;
 use axum::http::{Request, header};
 use revoada_core::declaration::UpstreamRegistry;
 use revoada_core::host_port::HostAndPort;
-use revoada_core::image_name::is_loopback_host;
+use revoada_core::image_name::{USUAL_REGISTRY_PORT, is_loopback_host};
 use revoada_system::socket_table::{ListeningSocket, listening_sockets};
 use tokio::net::TcpStream;
 
 use super::images::ImageName;
 use crate::settings::LoopbackRegistry;
 
-/// The port that names the cluster's registry in an image, whichever port this node has.
-const USUAL_PORT: u16 = 5555;
 /// The longest wait for the registry to show that it runs.
 const PROBE_TIME: Duration = Duration::from_secs(5);
 /// The longest answer to that request.
@@ -89,7 +87,7 @@ impl LoopbackRegistry {
     /// Returns true if the registry in an image's name is the cluster's, on a machine that serves it at `own_port`.
     pub fn is_name(registry: &str, own_port: Option<u16>) -> bool {
         HostAndPort::split(registry).is_some_and(|HostAndPort { host, port }| {
-            is_loopback_host(host) && (Some(port) == own_port || port == USUAL_PORT)
+            is_loopback_host(host) && (Some(port) == own_port || port == USUAL_REGISTRY_PORT)
         })
     }
 

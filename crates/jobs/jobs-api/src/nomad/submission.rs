@@ -155,6 +155,7 @@ pub(crate) async fn register(call: &mut NomadCall, body: Body, path_id: Option<&
     let standing = call.authorize(AuditedChange::of_job(verb.name(), &key), needed).await?;
     let AdmittedJob { job, mut warnings } = submitted.admitted?;
     require_pool(&before, &job)?;
+    call.require_images(&standing, &job)?;
     crate::volumes::creation::require_external(&before, &key.namespace, &fields.texts("ExternalVolumes")?)?;
     warnings.extend(route_warnings(call, &before, &job).await?);
     let create_namespace = fields.flag("CreateNamespace")? && before.get::<JobNamespace>(&key.namespace).is_none();
@@ -214,6 +215,7 @@ pub(crate) async fn plan(call: &mut NomadCall, body: Body, path_id: &str) -> Nom
     let standing = call.require_all(&needed).await?;
     let AdmittedJob { job, mut warnings } = submitted.admitted?;
     require_pool(&state, &job)?;
+    call.require_images(&standing, &job)?;
     warnings.extend(route_warnings(call, &state, &job).await?);
     let job = call.cluster().with_image_digests(job).await?;
     warnings.extend(mirrors::check_job(call, &state, &job).await?);

@@ -16,7 +16,7 @@ use revoada_store::audit::{AuditLog, AuditTrail};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
-use crate::{JobsCluster, JobsMember, JobsUnavailable, NomadApi, WorkFailure};
+use crate::{JobsCluster, JobsMember, JobsUnavailable, NomadApi, RegistryNames, WorkFailure};
 
 pub const NODE: WorkId = WorkId(0xabc << 116);
 pub const NOW_NS: u64 = 1_800_000_000_000_000_000;
@@ -73,6 +73,10 @@ impl JobsCluster for MemoryJobsCluster {
 
     async fn report_dead(&self, node: WorkId) -> Result<WorkOutcome, WorkFailure> {
         self.apply(WorkCommand::FenceNode(node))
+    }
+
+    fn registry_names(&self) -> Option<RegistryNames> {
+        Some(RegistryNames::default())
     }
 
     fn members(&self) -> Vec<JobsMember> {

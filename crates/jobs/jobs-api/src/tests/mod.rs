@@ -2,6 +2,7 @@
 
 mod cluster;
 mod host_paths;
+mod images;
 mod masks;
 mod permissions;
 mod reports;

@@ -14,7 +14,7 @@ use revoada_attest::NodeId;
 use revoada_core::error::ErrorChain;
 use revoada_core::fencing::FenceTiming;
 use revoada_core::keyspace::Revision;
-use revoada_jobs_api::{JobsCluster, JobsMember, JobsUnavailable, NomadApi, WorkFailure};
+use revoada_jobs_api::{JobsCluster, JobsMember, JobsUnavailable, NomadApi, RegistryNames, WorkFailure};
 use revoada_liveness::{HeartbeatTiming, MachineAnswer, NodeMonitor, WorkStorage};
 use revoada_node::leadership::LeaderTerm;
 use revoada_rpc::{NodeRpc, RpcLane};
@@ -164,6 +164,10 @@ impl JobsCluster for TermState {
         let recorded = image_digests::record(job, newest.as_ref(), tags).await;
         recorded
             .map_err(|error| WorkFailure::NotStored(format!("cannot look up the job's images: {}", ErrorChain(&error))))
+    }
+
+    fn registry_names(&self) -> Option<RegistryNames> {
+        self.settings.tags.as_ref().map(|tags| tags.names())
     }
 
     async fn ask_agent(&self, node: WorkId, request: Request) -> io::Result<Response> {
