@@ -1,4 +1,4 @@
-//! The listening TCP sockets of this process's network, from the kernel's tables (proc_net(5)), and their processes.
+//! The TCP sockets of this process's network, from the kernel's tables (proc_net(5)), and their processes.
 //!
 //! All functions block. Rejected: netlink's `sock_diag`, which needs a module that some kernels lack.
 
@@ -9,13 +9,16 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use procfs::FromBufReadSI as _;
-use procfs::net::{TcpNetEntries, TcpState};
+use procfs::net::{TcpNetEntries, TcpNetEntry, TcpState};
 use procfs::process::{FDTarget, Process};
 
 use crate::process_stat::process_ids;
 
 /// The tables, in the folder of a process. A machine without IPv6 lacks the first.
 const TABLES: [&str; 2] = ["net/tcp6", "net/tcp"];
+
+/// The most readings of the tables for one connection. A reading can skip a line while other sockets close.
+const READINGS_MAX: usize = 3;
 
 /// A TCP socket that listens.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,6 +47,22 @@ pub fn listening_sockets_of(process: &Path) -> Vec<ListeningSocket> {
             .map_while(|line| parse(&line.ok()?))
     };
     tables.flat_map(of_table).collect()
+}
+
+/// Returns the id of the user whose socket at `client` is connected to `server`; none if no process has it any longer.
+pub fn user_of_client(client: SocketAddr, server: SocketAddr) -> Option<u32> {
+    let canonical = |address: SocketAddr| (address.ip().to_canonical(), address.port());
+    let ends = (canonical(client), canonical(server));
+    let port = format!(":{:04X} ", client.port());
+    let find_in = |table: &&str| {
+        let lines = BufReader::new(File::open(Path::new("/proc/self").join(table)).ok()?).lines();
+        let lines = lines.map_while(Result::ok).filter(|line| line.contains(&port));
+        // A socket that its process has closed has no inode, and the kernel may list root as its user.
+        let mut open = lines.filter_map(|line| entry(&line)).filter(|socket| socket.inode != 0);
+        open.find(|socket| (canonical(socket.local_address), canonical(socket.remote_address)) == ends)
+    };
+    let found = (0..READINGS_MAX).find_map(|_| TABLES.iter().rev().find_map(&find_in));
+    found.map(|socket| socket.uid)
 }
 
 /// Returns true if one of these processes listens on a port. Only root can see that for other users' processes.
@@ -95,10 +114,15 @@ fn has_any(pid: i32, inodes: &BTreeSet<u64>) -> bool {
     sockets_of(pid).is_ok_and(|open| !open.is_disjoint(inodes))
 }
 
-/// Reads a line as a table of its own, because `procfs` reads each table to its end. Returns none if it is not a listener's.
-fn parse(line: &str) -> Option<ListeningSocket> {
+/// Reads a line as a table of its own, because `procfs` reads each table to its end.
+fn entry(line: &str) -> Option<TcpNetEntry> {
     let table = TcpNetEntries::from_buf_read(format!("\n{line}").as_bytes(), procfs::current_system_info());
-    let socket = table.ok()?.0.pop().filter(|socket| socket.state == TcpState::Listen)?;
+    table.ok()?.0.pop()
+}
+
+/// Reads a line; none if it is not a listener's.
+fn parse(line: &str) -> Option<ListeningSocket> {
+    let socket = entry(line).filter(|socket| socket.state == TcpState::Listen)?;
     let local = socket.local_address;
     Some(ListeningSocket {
         address: SocketAddr::new(local.ip().to_canonical(), local.port()),
@@ -109,7 +133,7 @@ fn parse(line: &str) -> Option<ListeningSocket> {
 
 #[cfg(test)]
 mod tests {
-    use std::net::{Ipv4Addr, TcpListener};
+    use std::net::{Ipv4Addr, TcpListener, TcpStream};
 
     use super::*;
 
@@ -126,6 +150,19 @@ mod tests {
         // The child of another test may have a copy for a moment.
         rustix::net::shutdown(&listener, rustix::net::Shutdown::Read).unwrap();
         assert_ne!(find(), Some(found));
+    }
+
+    #[test]
+    fn a_client_has_the_user_of_its_socket_and_an_unknown_one_has_none() {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+        let server = listener.local_addr().unwrap();
+        let stream = TcpStream::connect(server).unwrap();
+        let client = stream.local_addr().unwrap();
+        assert_eq!(
+            user_of_client(client, server),
+            Some(rustix::process::geteuid().as_raw())
+        );
+        assert_eq!(user_of_client(client, client), None);
     }
 
     #[test]

@@ -149,7 +149,8 @@ impl NodeContent {
             Box::pin(async move {
                 match login::challenge_of(&request) {
                     Some(challenge) => login::prove(registry.engine_logins(), address.port(), &challenge).await,
-                    None => registry.answer(client, request).await,
+                    None if client.is_own_account => registry.answer(client.address, request).await,
+                    None => registry.answer_other_account(client.address, request).await,
                 }
             })
         });

@@ -14,7 +14,7 @@ use crate::{RegistryCode, RegistryError};
 /// The sender of a request.
 #[derive(Clone, Copy)]
 pub(crate) enum RegistryAudience<'a> {
-    /// A client on this node's loopback, at this address.
+    /// Root or the node's user on this node's loopback, at this address.
     Local(&'a Arc<str>),
     /// A user whom the native API has authenticated.
     Caller(&'a AuthenticatedCaller),

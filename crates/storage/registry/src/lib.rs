@@ -15,6 +15,7 @@ mod lists;
 mod login;
 mod manifest;
 mod mirror;
+mod other_accounts;
 mod pull;
 mod push;
 mod registry;

@@ -190,6 +190,11 @@ impl RegistryState {
     }
 }
 
+/// Returns true if a request has credentials, whether or not they are right.
+pub fn has_login(call: &RegistryCall) -> bool {
+    ClientLogin::of(call).is_some()
+}
+
 /// Asks for a verb on the images of a repository, whose namespace is the first component of its name.
 pub fn on_repository(verb: AccessVerb, repository: &str) -> AccessRequest<'_> {
     AccessRequest {
@@ -222,7 +227,7 @@ pub fn challenge_containerd(call: &RegistryCall) -> Result<(), RegistryError> {
 }
 
 fn token_needed() -> RegistryError {
-    let why = format!("pulls need no login, and pushes do; clients get a bearer token at {TOKEN_PATH}");
+    let why = format!("clients get a bearer token at {TOKEN_PATH}, also without a login");
     RegistryError::new(RegistryCode::Unauthorized, why)
 }
 

@@ -76,9 +76,17 @@ impl ImageRegistry {
         self.0.uploads.sweep().await;
     }
 
-    /// Answers a client on loopback, at the address `client`.
+    /// Answers root or the node's user on loopback, at the address `client`.
     pub async fn answer(&self, client: Arc<str>, request: Request) -> Response {
         self.0.answer(RegistryAudience::Local(&client), request).await
+    }
+
+    /// Answers any other account on loopback, which has to log in for a pull too.
+    pub async fn answer_other_account(&self, client: Arc<str>, request: Request) -> Response {
+        let (head, body) = request.into_parts();
+        let (call, mut body) = (RegistryCall::new(head), PacedBody::new(body));
+        let answer = Box::pin(self.0.answer_other_account(&client, &call, &mut body)).await;
+        response_to(RegistryAudience::Local(&client), &call, body, answer)
     }
 
     /// Answers a user of the native API, whom its listener has authenticated.
@@ -102,19 +110,10 @@ impl RegistryState {
             RegistryAudience::Caller(caller) => Box::pin(self.answer_api(caller, &call, &mut body)).await,
             _ => Box::pin(self.dispatch(audience, &call, &mut body)).await,
         };
-        // Reading would ask a client that waits for `100 Continue` to send.
-        if call.header(header::EXPECT).is_none() {
-            body.linger();
-        }
-        let mut response = answer.into_response();
-        if !matches!(audience, RegistryAudience::Caller(_)) {
-            login::add_challenge(&mut response, &call);
-        }
-        add_common_headers(&mut response);
-        response
+        response_to(audience, &call, body, answer)
     }
 
-    async fn dispatch(
+    pub async fn dispatch(
         &self,
         audience: RegistryAudience<'_>,
         call: &RegistryCall,
@@ -169,6 +168,24 @@ impl RegistryState {
             (_, route) => Box::pin(self.write(audience, call, name, route, body)).await,
         }
     }
+}
+
+fn response_to(
+    audience: RegistryAudience<'_>,
+    call: &RegistryCall,
+    body: PacedBody,
+    answer: RegistryAnswer,
+) -> Response {
+    // Reading would ask a client that waits for `100 Continue` to send.
+    if call.header(header::EXPECT).is_none() {
+        body.linger();
+    }
+    let mut response = answer.into_response();
+    if !matches!(audience, RegistryAudience::Caller(_)) {
+        login::add_challenge(&mut response, call);
+    }
+    add_common_headers(&mut response);
+    response
 }
 
 /// Makes the refusal of anything but a pull from a mirrored repository.

@@ -15,6 +15,7 @@ use axum::response::Response;
 use futures::future::BoxFuture;
 use revoada_core::{Digest, limits};
 use revoada_net::listener::{Connections, PlacedConnection};
+use revoada_system::{socket_table, task};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
@@ -22,8 +23,27 @@ use crate::listen::{ListenerOrigins, http_server, take_over};
 /// The header by which agents distinguish their cluster's registry from another cluster's on the same machine.
 const CLUSTER_HEADER: HeaderName = HeaderName::from_static("x-revoada-cluster");
 
-/// Answers the request of the client at an address.
-pub(super) type RegistryHandler = Arc<dyn Fn(Arc<str>, Request) -> BoxFuture<'static, Response> + Send + Sync>;
+/// The other end of a connection.
+#[derive(Clone)]
+pub(super) struct LoopbackClient {
+    pub address: Arc<str>,
+    /// It is root or the node's user, who can read all images from the node's folder anyway.
+    pub is_own_account: bool,
+}
+
+impl LoopbackClient {
+    /// Asks the kernel for the user of a connection. An unknown one counts as another account.
+    async fn of(client: SocketAddr, server: Option<SocketAddr>) -> Self {
+        let user = task::blocking(move || socket_table::user_of_client(client, server?)).await;
+        Self {
+            address: client.to_string().into(),
+            is_own_account: user.is_some_and(|user| user == 0 || user == rustix::process::geteuid().as_raw()),
+        }
+    }
+}
+
+/// Answers the request of a client.
+pub(super) type RegistryHandler = Arc<dyn Fn(LoopbackClient, Request) -> BoxFuture<'static, Response> + Send + Sync>;
 
 /// Serves the registry as soon as its address is free, until `stop`.
 pub(super) async fn serve(
@@ -86,17 +106,22 @@ async fn accept(listener: TcpListener, origins: ListenerOrigins, answer: &Regist
         let (stream, client) = accepted;
         // The head and the body of an answer are two writes. A socket that refuses the option is only slower.
         drop(stream.set_nodelay(true));
-        let (origins, answer, client) = (origins.clone(), answer.clone(), Arc::<str>::from(client.to_string()));
-        let service = move |request: Request<_>| {
-            let checked = origins.check(&request);
-            let answer = checked.map(|cors| (cors.unwrap_or_default(), answer(client.clone(), request.map(Body::new))));
-            async move {
-                Ok::<_, Infallible>(match answer {
-                    Ok((cors, answer)) => cors.on(answer.await),
-                    Err(refusal) => refusal,
-                })
-            }
-        };
-        tokio::spawn(http_server::serve(stream, place, service, stop.clone()));
+        let (origins, answer, stop) = (origins.clone(), answer.clone(), stop.clone());
+        let server = stream.local_addr().ok();
+        tokio::spawn(async move {
+            let client = LoopbackClient::of(client, server).await;
+            let service = move |request: Request<_>| {
+                let checked = origins.check(&request);
+                let answer =
+                    checked.map(|cors| (cors.unwrap_or_default(), answer(client.clone(), request.map(Body::new))));
+                async move {
+                    Ok::<_, Infallible>(match answer {
+                        Ok((cors, answer)) => cors.on(answer.await),
+                        Err(refusal) => refusal,
+                    })
+                }
+            };
+            http_server::serve(stream, place, service, stop).await
+        });
     }
 }

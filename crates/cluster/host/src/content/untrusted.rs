@@ -49,7 +49,8 @@ pub(crate) fn forward_registry(
 ) -> BoxFuture<'static, ()> {
     let address = options.config.registry.clone().unwrap_or_default().address();
     let (origins, rpc) = (options.listener_origins(), rpc.clone());
-    let answer: listener::RegistryHandler = Arc::new(move |_, request| Box::pin(forward(rpc.clone(), request)));
+    let answer: listener::RegistryHandler =
+        Arc::new(move |client, request| Box::pin(forward(rpc.clone(), client, request)));
     Box::pin(async move {
         if let Some(address) = address {
             // Open connections end with this task, also when the node goes on as a trusted one.
@@ -61,7 +62,11 @@ pub(crate) fn forward_registry(
 }
 
 /// No body is forwarded: pulls have none, and the trusted node refuses everything else.
-async fn forward(rpc: NodeRpc, request: Request) -> Response {
+async fn forward(rpc: NodeRpc, client: listener::LoopbackClient, request: Request) -> Response {
+    if !client.is_own_account {
+        let why = "an untrusted node serves images only to root and to its own user: use a trusted node";
+        return RegistryError::new(RegistryCode::Denied, why).into_response();
+    }
     let (mut parts, _) = request.into_parts();
     let mut headers = HeaderMap::new();
     for (name, value) in parts

@@ -40,6 +40,29 @@ fn noise(size_bytes: usize) -> Vec<u8> {
     bytes
 }
 
+#[tokio::test]
+async fn another_account_of_the_machine_pulls_only_with_a_login() {
+    if !rustix::process::geteuid().is_root() {
+        return crate::support::left_out("content::registry::another_account", "it needs root");
+    }
+    let (_cluster, registries) = start("solo", 1).await;
+    let (registry, image) = (&registries[0], TestImage::of_file(b"shop"));
+    until("the image is pushed", PATIENCE, async || {
+        registry.push("shop", "1", &image).await
+    })
+    .await;
+    let as_nobody = |options: &[&str]| {
+        let mut curl = Command::new("setpriv");
+        curl.args("--reuid 65534 --regid 65534 --clear-groups curl -q -s --noproxy *".split(' '));
+        let url = format!("http://127.0.0.1:{}/v2/shop/manifests/1", registry.port);
+        String::from_utf8(curl.args(options).arg(url).output().unwrap().stdout).unwrap()
+    };
+    let refusal = as_nobody(&[]);
+    assert!(refusal.contains("only root and the node's user"), "{refusal}");
+    let manifest = as_nobody(&["-H", &format!("authorization: {}", registry.authorization())]);
+    assert_eq!(manifest.as_bytes(), &image.manifest[..]);
+}
+
 #[test]
 fn install_registers_the_registry_with_podman_and_containerd() {
     let root = tempfile::tempdir().unwrap();

@@ -61,7 +61,7 @@ impl RepositoryWrite<'_> {
         self.commit(writer?, digest).await
     }
 
-    /// Returns the blob that the request mounts. On loopback, everybody may pull the cluster's own repositories.
+    /// Returns the blob that the request mounts. On loopback, root and the node's user may pull the cluster's own repositories.
     async fn mountable(&self) -> Result<Option<BlobInfo>, RegistryError> {
         let digest = self.call.parameter("mount").and_then(|text| text.parse().ok());
         let source = self.call.parameter("from");

@@ -3,6 +3,7 @@
 mod api_callers;
 mod images;
 mod logins;
+mod other_accounts;
 mod uploads;
 
 use std::sync::Arc;
