@@ -13,6 +13,7 @@ mod services;
 mod tasks;
 #[cfg(test)]
 pub(crate) mod tests;
+mod time_zones;
 mod validate;
 
 use std::fmt;

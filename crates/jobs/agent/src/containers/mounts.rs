@@ -11,7 +11,7 @@ use std::io;
 use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::path::{Component, Path, PathBuf};
 
-use revoada_scheduler::{TaskSpec, is_volume_name, keeps_image_volumes};
+use revoada_scheduler::{TIME_ZONE_FOLDER, TaskSpec, is_volume_name, keeps_image_volumes};
 use rustix::fs::{FileType, Mode, OFlags};
 use rustix::mount::{MountFlags, UnmountFlags};
 
@@ -429,6 +429,12 @@ pub(super) fn add_flags(
                 &mut mount,
                 &super::task_files(task).join(PIN_FOLDER).join(index.to_string()),
             );
+        }
+        // Users without host access choose these names, so the node creates none of them.
+        if let MountSource::Machine(path) = &mount.source
+            && path.parent().is_some_and(|parent| parent.starts_with(TIME_ZONE_FOLDER))
+        {
+            mount.creates = false;
         }
         let source = match &mount.source {
             MountSource::Volume(_) if mount.content.has_subpath() => continue,

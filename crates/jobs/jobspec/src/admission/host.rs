@@ -10,6 +10,7 @@ use serde_json::{Map, Value};
 
 use super::drivers::option_blocks;
 use super::services::{networks, port_labels};
+use super::time_zones::{is_time_zone_mount, is_time_zone_volume};
 use super::{escapes, printable};
 
 /// The first port that every user of a machine may listen on.
@@ -192,8 +193,11 @@ fn is_inside_allocation(source: &str) -> bool {
     !source.is_empty() && !source.starts_with(['/', '~']) && !escapes(source)
 }
 
-/// Returns true for `SOURCE:TARGET[:OPTIONS]` with a source in the allocation's folder.
+/// Returns true for `SOURCE:TARGET[:OPTIONS]` with a source in the allocation's folder, and for the time zone.
 fn is_harmless_volume(volume: &Value) -> bool {
+    if literal(volume).is_some_and(is_time_zone_volume) {
+        return true;
+    }
     let mut parts = literal(volume).unwrap_or_default().split(':');
     let is_inside = parts.next().is_some_and(is_inside_allocation) && parts.next().is_some();
     is_inside
@@ -203,6 +207,9 @@ fn is_harmless_volume(volume: &Value) -> bool {
 }
 
 fn is_harmless_mount(mount: &Map<String, Value>) -> bool {
+    if is_time_zone_mount(mount) {
+        return true;
+    }
     let kind = mount.get("type").map_or(Some("volume"), Value::as_str);
     let source = mount.get("source").map_or(Some(""), Value::as_str);
     let is_private = match (kind, source) {

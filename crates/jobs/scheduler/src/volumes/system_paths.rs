@@ -50,6 +50,16 @@ pub fn is_system_path(path: &str) -> bool {
     path == Path::new("/") || (is_listed && !DATA_FOLDERS.iter().any(is_data))
 }
 
+/// The folder with the files of all time zones.
+pub const TIME_ZONE_FOLDER: &str = "/usr/share/zoneinfo";
+
+/// Returns true for the files of the machine's time zone, and for [`TIME_ZONE_FOLDER`] and the plain names below it.
+pub fn is_time_zone_path(path: &str) -> bool {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/_+-".contains(c);
+    matches!(path, "/etc/localtime" | "/etc/timezone")
+        || (Path::new(path).starts_with(TIME_ZONE_FOLDER) && path.chars().all(is_plain))
+}
+
 /// Resolves `.` and `..` as if no part of the path were a link.
 pub(crate) fn normalized(source: &str) -> PathBuf {
     let mut path = PathBuf::new();
