@@ -61,7 +61,7 @@ pub fn user_of_client(client: SocketAddr, server: SocketAddr) -> Option<u32> {
         let mut open = lines.filter_map(|line| entry(&line)).filter(|socket| socket.inode != 0);
         open.find(|socket| (canonical(socket.local_address), canonical(socket.remote_address)) == ends)
     };
-    let found = (0..READINGS_MAX).find_map(|_| TABLES.iter().rev().find_map(&find_in));
+    let found = (0..READINGS_MAX).find_map(|_| TABLES.iter().rev().find_map(find_in));
     found.map(|socket| socket.uid)
 }
 

@@ -9,10 +9,6 @@ use revoada_core::access::{AccessRequest, AccessVerb, GROUP, IMAGES};
 use revoada_core::host_port::HostAndPort;
 use revoada_core::image_name::{USUAL_REGISTRY_PORT, namespace_of_repository};
 use revoada_scheduler::JobSpec;
-use revoada_store::access::CallerStanding;
-
-use crate::call::NomadCall;
-use crate::refusal::NomadRefusal;
 
 /// The facts by which the name of an image leads to the cluster's own repositories.
 #[derive(Debug, Clone, Default)]
@@ -107,17 +103,6 @@ fn is_this_machine(host: &str) -> bool {
     let is_own = |address: IpAddr| address.to_canonical().is_loopback() || address.to_canonical().is_unspecified();
     let last = host.rsplit('.').next().unwrap_or(host);
     last.eq_ignore_ascii_case("localhost") || host.parse().is_ok_and(is_own)
-}
-
-impl NomadCall {
-    /// Returns an error unless the caller may pull all images that a job takes from the cluster's registry.
-    pub(crate) fn require_images(&self, standing: &CallerStanding, job: &JobSpec) -> Result<(), NomadRefusal> {
-        let used = self.cluster().registry_names().map(|names| names.used_by(job));
-        match used.into_iter().flatten().find(|one| !standing.allows(&one.request())) {
-            Some(image) => Err(NomadRefusal::denied(image.refusal(self.caller.user()))),
-            None => Ok(()),
-        }
-    }
 }
 
 #[cfg(test)]

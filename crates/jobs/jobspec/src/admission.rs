@@ -165,7 +165,12 @@ pub fn admit_job(job: Value, target: JobTarget<'_>) -> Result<AdmittedJob, Inval
         return Err(InvalidJob::of(&format!("Invalid job type: {kind:?}")));
     }
     let job = JobDocument::parse(whole.clone()).map_err(|error| InvalidJob::of(&error.to_string()))?;
-    crate::masks::refuse_masks(&job)?;
+    if let Some(place) = crate::masks::first_mask(&job) {
+        return Err(InvalidJob::of(&format!(
+            "{place} is masked, because the job was read without the permission to get secrets: deploy its Compose \
+             file instead, or read the job with the role edit"
+        )));
+    }
     if job.text().len() > JOB_BYTES_MAX {
         return Err(too_large());
     }

@@ -15,6 +15,7 @@ mod periodic;
 mod pods;
 mod readable_diff;
 mod schema;
+mod secret_item;
 
 pub use admission::{AdmittedJob, InvalidJob, JobTarget, admit_job, canonical_job, host_options};
 pub use diff::diff_jobs;

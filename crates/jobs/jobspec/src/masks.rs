@@ -6,12 +6,11 @@
 use std::collections::BTreeMap;
 
 use revoada_core::versions::MASKED;
-use revoada_scheduler::{BackupMethod, JobDocument, JobOrigin, MetaEntry, MetaFields as _, TaskFields};
+use revoada_scheduler::{BackupMethod, JobDocument, MetaEntry, MetaFields as _, TaskFields};
 use serde_json::Value;
 
-use crate::InvalidJob;
-use crate::compose::secrets::SecretItem;
 use crate::readable_diff::{is_secret_name, without_passwords};
+use crate::secret_item::SecretItem;
 
 /// The beginning of a mask with a number.
 const NUMBERED_MASK: &str = "(masked ";
@@ -30,7 +29,7 @@ pub struct JobMasks {
 impl JobMasks {
     /// Returns a job with masks; none unless it was made of a Compose file.
     pub fn mask(&mut self, job: &JobDocument) -> Option<JobDocument> {
-        if job.meta.origin != JobOrigin::Compose {
+        if !job.is_from_compose() {
             return None;
         }
         let mut value = job.to_value();
@@ -55,10 +54,10 @@ fn is_mask(text: &str) -> bool {
     text == MASKED || number.is_some_and(|number| number.parse::<usize>().is_ok())
 }
 
-/// Refuses a job that was read with masks, and would run with those as its passwords.
-pub(crate) fn refuse_masks(job: &JobDocument) -> Result<(), InvalidJob> {
-    if job.meta.origin != JobOrigin::Compose || !job.text().contains(NUMBERED_MASK.trim_end()) {
-        return Ok(());
+/// Returns the place of the first mask in a Compose job, which would run with that as a password.
+pub(crate) fn first_mask(job: &JobDocument) -> Option<String> {
+    if !job.is_from_compose() || !job.text().contains(NUMBERED_MASK.trim_end()) {
+        return None;
     }
     let mut first = None;
     visit_job(&mut job.to_value(), &mut |place, text| {
@@ -66,12 +65,7 @@ pub(crate) fn refuse_masks(job: &JobDocument) -> Result<(), InvalidJob> {
             first = Some(place.to_owned());
         }
     });
-    first.map_or(Ok(()), |place| {
-        Err(InvalidJob::of(&format!(
-            "{place} is masked, because the job was read without the permission to get secrets: deploy its Compose \
-             file instead, or read the job with the role edit"
-        )))
-    })
+    first
 }
 
 /// Receives the name of a place, and the value there.

@@ -99,6 +99,15 @@ fn require_pool(state: &WorkState, job: &JobDocument) -> Result<(), NomadRefusal
     Err(NomadRefusal::of_server(ErrorKind::Invalid, text))
 }
 
+/// Returns an error unless the caller may pull all images that a job takes from the cluster's registry.
+fn require_images(call: &NomadCall, standing: &CallerStanding, job: &JobDocument) -> Result<(), NomadRefusal> {
+    let used = call.cluster().registry_names().map(|names| names.used_by(job));
+    match used.into_iter().flatten().find(|one| !standing.allows(&one.request())) {
+        Some(image) => Err(NomadRefusal::denied(image.refusal(call.caller.user()))),
+        None => Ok(()),
+    }
+}
+
 /// Says which routes of a job answer 503, and why. Until the ingress is enabled, its labels may be meant for another proxy.
 async fn route_warnings(call: &NomadCall, state: &WorkState, job: &JobDocument) -> Result<Vec<String>, NomadRefusal> {
     if !state.has_ingress() {
@@ -155,7 +164,7 @@ pub(crate) async fn register(call: &mut NomadCall, body: Body, path_id: Option<&
     let standing = call.authorize(AuditedChange::of_job(verb.name(), &key), needed).await?;
     let AdmittedJob { job, mut warnings } = submitted.admitted?;
     require_pool(&before, &job)?;
-    call.require_images(&standing, &job)?;
+    require_images(call, &standing, &job)?;
     crate::volumes::creation::require_external(&before, &key.namespace, &fields.texts("ExternalVolumes")?)?;
     warnings.extend(route_warnings(call, &before, &job).await?);
     let create_namespace = fields.flag("CreateNamespace")? && before.get::<JobNamespace>(&key.namespace).is_none();
@@ -215,7 +224,7 @@ pub(crate) async fn plan(call: &mut NomadCall, body: Body, path_id: &str) -> Nom
     let standing = call.require_all(&needed).await?;
     let AdmittedJob { job, mut warnings } = submitted.admitted?;
     require_pool(&state, &job)?;
-    call.require_images(&standing, &job)?;
+    require_images(call, &standing, &job)?;
     warnings.extend(route_warnings(call, &state, &job).await?);
     let job = call.cluster().with_image_digests(job).await?;
     warnings.extend(mirrors::check_job(call, &state, &job).await?);

@@ -4,6 +4,8 @@
 //! the caller copies the value into it. A changed secret therefore reaches a service when its file is next applied.
 
 use super::fields::ComposeField;
+pub use crate::secret_item::SecretItem;
+pub(super) use crate::secret_item::secret_template;
 
 /// The beginning of the name of an item that stands for an external secret. No other item has a colon.
 pub const EXTERNAL_ITEM_PREFIX: &str = "external:";
@@ -40,27 +42,4 @@ pub(super) fn external_item(key: &str, definition: &ComposeField<'_>) -> Option<
         definition.refuse(SECRET_NAME_RULE);
     }
     Some(format!("{EXTERNAL_ITEM_PREFIX}{name}"))
-}
-
-/// Returns the template that renders an item of a variable.
-pub(super) fn secret_template(path: &str, item: &str) -> String {
-    format!("{{{{ with nomadVar \"{path}\" }}}}{{{{ index . \"{item}\" }}}}{{{{ end }}}}")
-}
-
-/// The place from which a service reads a secret.
-#[derive(Debug, PartialEq, Eq)]
-pub struct SecretItem<'a> {
-    /// The path of the variable.
-    pub path: &'a str,
-    /// The name of the item.
-    pub item: &'a str,
-}
-
-impl<'a> SecretItem<'a> {
-    /// Returns the place that the template of a secret reads; none for any other template.
-    pub fn of_template(text: &'a str) -> Option<Self> {
-        let mut quoted = text.split('"').skip(1).step_by(2);
-        let (path, item) = (quoted.next()?, quoted.next()?);
-        (secret_template(path, item) == text).then_some(Self { path, item })
-    }
 }
