@@ -35,7 +35,7 @@ fn a_common_mistake_gets_a_warning_or_a_hint() {
         ("delete -f a.json --if-revision 999", 6, "pass its current revision"),
         // The watch is refused after its warning, because that revision does not exist yet.
         ("watch all --from 1000000", 2, "`watch` follows one kind"),
-        ("token create --as ada --role admin", 0, "added to the roles of ada"),
+        ("token create --as ada --role admin", 2, "a token never adds to them"),
         ("list cm --endpoint node-1", 3, "or a node's folder"),
         ("list cm --endpoint cluster", 3, "pass it as --dir"),
         ("list cm --endpoint .", 3, "no node is running there"),

@@ -132,7 +132,7 @@ pub struct ListedUserKey {
 pub struct TokenCreation {
     /// The user, who is created if missing.
     pub user: String,
-    /// Roles to add to the user, as in [`UserAddition`].
+    /// The roles of a new user, as in [`UserAddition`]. An existing user must have them already.
     #[serde(default)]
     pub roles: Vec<String>,
     /// The namespace in which they apply; none for the whole cluster.

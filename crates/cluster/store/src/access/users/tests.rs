@@ -132,6 +132,30 @@ async fn a_caller_without_the_permission_learns_nothing_and_cannot_renew_its_tok
 }
 
 #[tokio::test]
+async fn a_token_never_adds_a_role_to_an_existing_user() {
+    let ((access, _), root) = (cluster(), root());
+    for _ in 0..2 {
+        let created = access.create_token(&root, &creation("board", "view", None)).await;
+        assert_eq!(created.unwrap().roles.len(), 1);
+    }
+    let before = access.list_users(&root).await.unwrap();
+    let mut elsewhere = creation("board", "edit", None);
+    elsewhere.namespace = Some("prod".to_owned());
+    for (request, remedy) in [
+        (
+            creation("board", "admin", None),
+            "`revoada user add board --role admin`",
+        ),
+        (elsewhere, "`revoada user add board --role edit -n prod`"),
+    ] {
+        let error = access.create_token(&root, &request).await.err().unwrap();
+        assert_eq!(error.kind(), ErrorKind::Invalid);
+        assert!(error.to_string().contains(remedy), "{error}");
+    }
+    assert_eq!(access.list_users(&root).await.unwrap(), before);
+}
+
+#[tokio::test]
 async fn a_token_expires_and_a_much_later_change_deletes_it() {
     let ((access, node), root) = (cluster(), root());
     let zero = access.create_token(&root, &creation("job", "view", Some(0))).await;

@@ -9,6 +9,7 @@ use revoada_core::Digest;
 use revoada_core::access::{AccessKind, AccessObject, AccessRequest, AccessVerb, OPERATOR, TokenSpec, token_digest};
 use revoada_core::limits::ACCESS_EDITS_MAX;
 use revoada_core::resource::ResourceRef;
+use revoada_core::text::shell_word;
 
 use super::{
     CreatedToken, ListedToken, ListedTokens, NamedRoles, OperatorTokenState, TokenCreation, absent, check_name, on_all,
@@ -44,11 +45,25 @@ fn tokens_of(state: &AccessState) -> impl Iterator<Item = (&ResourceRef, &TokenS
     })
 }
 
+/// Makes the refusal of a role that would outlive the token, and reach all other credentials of its user.
+fn would_add_roles(creation: &TokenCreation) -> StoreError {
+    let mut command = format!("revoada user add {}", shell_word(&creation.user));
+    let roles = creation.roles.iter().map(|role| ("--role", role));
+    for (flag, value) in roles.chain(creation.namespace.iter().map(|namespace| ("-n", namespace))) {
+        command = format!("{command} {flag} {}", shell_word(value));
+    }
+    StoreError::invalid(format_args!(
+        "the user {:?} exists with other roles, and a token never adds to them: choose a new user for this token, or \
+         grant the role to all keys and tokens of this user with `{command}`",
+        creation.user
+    ))
+}
+
 impl AccessControl {
-    /// Creates a token, and its user and bindings where they are missing.
+    /// Creates a token. If its user is missing, it also creates that user with the requested roles.
     ///
     /// # Errors
-    /// As [`Self::change`].
+    /// `Invalid` if the user exists and lacks one of the roles; those of [`Self::change`].
     pub async fn create_token(
         &self,
         caller: &AuthenticatedCaller,
@@ -85,8 +100,12 @@ impl AccessControl {
             if state.objects().contains_key(&reference) {
                 return Err(StoreError::unavailable("another token has the same id; try again"));
             }
+            let bindings = wanted.grant(state, &user.name)?;
+            if !bindings.is_empty() && state.policy().has_user(&user.name) {
+                return Err(would_add_roles(creation));
+            }
             let mut writes = Vec::from_iter(with_keys(state, &user, &[])?);
-            writes.extend(wanted.grant(state, &user.name)?);
+            writes.extend(bindings);
             writes.push(AccessWrite::of(&reference, &AccessObject::Token(spec.clone()))?);
             Ok(self.with_cleanup(state, &standing, writes))
         };

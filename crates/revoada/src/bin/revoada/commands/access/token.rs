@@ -3,16 +3,14 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use revoada_core::access::{AccessVerb, OPERATOR};
+use revoada_core::access::OPERATOR;
 use revoada_core::error::ErrorKind;
-use revoada_core::text::shell_word;
 use revoada_core::timestamp::Timestamp;
-use revoada_store::access::users::{BoundRole, ListedTokens, TOKEN_PREFIX, TokenCreation, TokenRevocation, token_id};
+use revoada_store::access::users::{ListedTokens, TOKEN_PREFIX, TokenCreation, TokenRevocation, token_id};
 use revoada_store::limits::{TOKEN_TTL_MS_MAX, TOKEN_TTL_MS_MIN};
 use serde_json::json;
 
 use super::api_token;
-use super::permissions;
 use super::user::{GrantedRoleArguments, describe_roles, with_list_hint};
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
@@ -46,7 +44,8 @@ Examples:
   revoada token create --as prometheus --role metrics --ttl 90d > token
   revoada token create --as ci --role edit -n staging --ttl never
 
-A token has all roles of its user, and --role adds to them. A program sends it
+A token has all roles of its user. --role gives a new user its roles; only
+`revoada user add` adds to those of an existing one. A program sends the token
 in the header `Authorization: Bearer TOKEN`.")]
     Create {
         /// User of the token; created if missing
@@ -141,10 +140,6 @@ pub async fn run(context: &CommandContext, arguments: TokenArguments) -> Command
 }
 
 async fn create(context: &CommandContext, creation: &TokenCreation) -> Result<(), CliError> {
-    let former_roles = match creation.roles.is_empty() || context.out.is_json() {
-        true => None,
-        false => roles_of(context, &creation.user).await,
-    };
     let created = context.call(async |client| client.create_token(creation).await).await;
     let created = created.map_err(|error| match error.kind() {
         ErrorKind::OutcomeUnknown => error.hint("if `revoada token list` shows a new token, revoke it: nobody has it"),
@@ -167,14 +162,6 @@ async fn create(context: &CommandContext, creation: &TokenCreation) -> Result<()
             .expires_ms
             .map_or("never expires".to_owned(), |ms| format!("expires {}", time(ms)))
     ));
-    if former_roles.is_some_and(|former| created.roles.iter().any(|role| !former.contains(role))) {
-        let user = printable(&listed.user);
-        context.out.warn(&format!(
-            "--role has added to the roles of {user}, for all keys and tokens, also after this token expires: \
-             `revoada user remove {} --role ROLE` removes a role",
-            shell_word(&user)
-        ));
-    }
     if listed.expires_ms.is_some() && revoada::system::clock()().abs_diff(listed.created_ms) > EXPIRY_SKEW_MS_MAX {
         note(format!(
             "warning: the expiry counts from {} by the node's clock, which differs from this machine's",
@@ -182,19 +169,6 @@ async fn create(context: &CommandContext, creation: &TokenCreation) -> Result<()
         ));
     }
     Ok(())
-}
-
-/// Returns the roles of a user; none if the user does not exist, or the caller may not list users.
-async fn roles_of(context: &CommandContext, name: &str) -> Option<Vec<BoundRole>> {
-    if !permissions::may_in_cluster(context, AccessVerb::List, "users").await {
-        return None;
-    }
-    let users = context.call(async |client| client.users().await).await.ok()?;
-    users
-        .items
-        .into_iter()
-        .find(|user| user.name == name)
-        .map(|user| user.roles)
 }
 
 async fn revoke(context: &CommandContext, ids: Vec<String>, yes: bool) -> Result<(), CliError> {
