@@ -1,4 +1,4 @@
-// The page works without this script. It adds live updates, dialogs, and the verification of the chain.
+// This script fetches each view with the session's key. It adds live updates, dialogs, and the verification of the chain.
 //
 // The node renders all HTML. After a change the script fetches the same URL again, and edits the document until it equals the
 // answer, so focus, selection and scroll positions stay. Rejected: replacing the content, which loses all three.
@@ -14,6 +14,36 @@ const LOG_LINES_MAX = 10000;
 const $ = (selector, root = document) => root.querySelector(selector);
 const $$ = (selector, root = document) => [...root.querySelectorAll(selector)];
 const element = (name, properties) => Object.assign(document.createElement(name), properties);
+
+// ---- The session
+
+/** The name of the session's key, as a header and in the storage. Unlike a cookie, the storage belongs to this port alone. */
+const KEY = 'revoada-key';
+const sessionKey = () => localStorage.getItem(KEY) ?? 'none';
+const parsePage = async (response) => new DOMParser().parseFromString(await response.text(), 'text/html');
+
+function fetchWithKey(url, headers = {}, signal = AbortSignal.timeout(2 * SILENCE_MS)) {
+  return fetch(url, { headers: { ...headers, [KEY]: sessionKey() }, signal });
+}
+
+/** Replaces the empty page that a navigation gets by its view, or by the login. A new session first stores its key. */
+async function openView(opening) {
+  if (opening.dataset.key) {
+    localStorage.setItem(KEY, opening.dataset.key);
+    return location.replace('/ui/');
+  }
+  // As a navigation, it has no time limit.
+  const response = await fetchWithKey(location.pathname + location.search, {}, null);
+  if (!response.headers.get('content-type')?.startsWith('text/html')) throw new Error('this address is not a view');
+  const page = await parsePage(response);
+  document.title = page.title;
+  document.body.replaceWith(page.body);
+  start();
+  // The browser has looked for the position while the page was empty.
+  if (history.state) scrollTo(0, history.state.scrollY);
+  else if (location.hash) document.getElementById(location.hash.slice(1))?.scrollIntoView();
+  document.addEventListener('scrollend', () => history.replaceState({ scrollY }, ''));
+}
 
 // ---- Live updates
 
@@ -67,10 +97,10 @@ function showConnection(isUp) {
 }
 
 async function fetchPage(url) {
-  const response = await fetch(url, { headers: { 'revoada-refresh': '1' }, signal: AbortSignal.timeout(2 * SILENCE_MS) });
+  const response = await fetchWithKey(url, { 'revoada-refresh': '1' });
   // The session has ended, and the node says how to log in.
   if (response.status === 401) location.reload();
-  return new DOMParser().parseFromString(await response.text(), 'text/html');
+  return parsePage(response);
 }
 
 /** Shows a new version of the view. If that lacks the focused element, as an error does, the focus returns with it. */
@@ -117,7 +147,7 @@ function listen() {
   live.stream?.close();
   if (document.hidden) return;
   live.heardAt = Date.now();
-  live.stream = new EventSource('/ui/live');
+  live.stream = new EventSource(`/ui/live?key=${sessionKey()}`);
   live.stream.onerror = refresh;
   live.stream.onmessage = ({ data }) => {
     showConnection(true);
@@ -428,8 +458,8 @@ function onInput({ target }) {
   if (target.matches('#trust textarea')) chain.isEdited = true;
 }
 
-async function download(path) {
-  const response = await fetch(path, { signal: AbortSignal.timeout(2 * SILENCE_MS) });
+export async function download(path) {
+  const response = await fetchWithKey(path);
   if (!response.ok) throw new Error(`the node returned status ${response.status}`);
   return response;
 }
@@ -440,7 +470,7 @@ async function verified(version) {
   if (chain.version !== version) {
     const bytes = new Uint8Array(await (await download('/ui/chain/export')).arrayBuffer());
     const supplied = await (await download('/ui/chain/trust')).text();
-    // Keys that the reader has pasted stay, even if they equal the node's. So do those that the browser has restored.
+    // Keys that the reader has pasted stay, even if they equal the node's.
     if (!chain.isEdited && field.value === chain.supplied) field.value = supplied;
     Object.assign(chain, { version, bytes, supplied, trust: null });
     $('#trust').hidden = false;
@@ -510,17 +540,28 @@ async function markBlocks(view) {
 
 // ---- Start
 
-dressCommands(document);
-document.addEventListener('click', onClick);
-document.addEventListener('change', onSwitch);
-document.addEventListener('input', onInput);
-document.addEventListener('submit', onSubmit);
-if ($('#login')) {
-  addEventListener('hashchange', logIn);
-  logIn();
-} else if (!$('form#question')) {
-  // A question is not updated: it has to stay the one that was read.
-  $('#log')?.scrollTo(0, $('#log').scrollHeight);
-  markBlocks($('#view'));
-  keepUpdated();
+function start() {
+  dressCommands(document);
+  document.addEventListener('click', onClick);
+  document.addEventListener('change', onSwitch);
+  document.addEventListener('input', onInput);
+  document.addEventListener('submit', onSubmit);
+  if ($('#login')) {
+    addEventListener('hashchange', logIn);
+    logIn();
+  } else if (!$('form#question')) {
+    // A question is not updated: it has to stay the one that was read.
+    $('#log')?.scrollTo(0, $('#log').scrollHeight);
+    markBlocks($('#view'));
+    keepUpdated();
+  }
+}
+
+if ($('#opening')) {
+  openView($('#opening')).catch((error) => {
+    const textContent = `The page cannot be loaded: ${error.message}`;
+    $('main').prepend(element('p', { className: 'notice bad', role: 'alert', textContent }));
+  });
+} else {
+  start();
 }

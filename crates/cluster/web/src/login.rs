@@ -1,4 +1,7 @@
-//! Logging in and out: a ticket from the API, exchanged once for a cookie.
+//! Logging in and out: a ticket from the API, exchanged once for a cookie and a key.
+//!
+//! Browsers send a cookie to every port of a host, where a job may listen. So each read also needs the key, which the script
+//! keeps in the storage of its origin. A navigation cannot send it, and gets an empty page whose script fetches the view.
 //!
 //! The ticket is the fragment of the link, which no browser and no link previewer sends; the script posts it. Rejected: a
 //! ticket in the query, which the first `GET` of a chat program would use up.
@@ -24,6 +27,8 @@ use crate::render::html;
 use crate::state::WebPageState;
 
 pub const LOGIN_PATH: &str = "/ui/login";
+/// The header in which the script sends the session's key.
+pub const KEY_HEADER: &str = "revoada-key";
 
 #[derive(Template)]
 #[template(path = "login.html")]
@@ -43,6 +48,28 @@ pub fn ask_to_log_in(status: StatusCode, problem: Option<&str>) -> Response {
     html(status, &page)
 }
 
+#[derive(Template)]
+#[template(path = "opening.html")]
+struct OpeningPage {
+    assets: &'static str,
+    /// The key for the script to store; empty unless the session has just begun.
+    key: String,
+}
+
+fn opening_page(status: StatusCode, key: String) -> Response {
+    let assets = assets::version();
+    html(status, &OpeningPage { assets, key })
+}
+
+/// Answers a read that has a session's cookie and no key. It tells nothing about the cluster.
+pub fn ask_for_key(headers: &HeaderMap) -> Response {
+    let status = match headers.get("sec-fetch-dest").is_some_and(|dest| dest == "document") {
+        true => StatusCode::OK,
+        false => StatusCode::UNAUTHORIZED,
+    };
+    opening_page(status, String::new())
+}
+
 /// Issues a ticket to a caller of the API.
 pub async fn issue_ticket(
     State(page): State<Arc<WebPageState>>,
@@ -57,7 +84,7 @@ pub async fn issue_ticket(
         return Err(Failure::new(ErrorKind::Unsupported, message));
     };
     let user = caller.user().to_string();
-    let secret = page.tickets.open(caller, page.random()?)?;
+    let secret = page.tickets.open(caller, page.random()?)?.secret;
     Ok(Json(PageTicket {
         node,
         user,
@@ -79,14 +106,17 @@ pub fn log_in(page: &WebPageState, headers: &HeaderMap, form: &PageQuery) -> Res
         .random()
         .and_then(|random| page.sessions.open(ticket.caller.clone(), random));
     match opened {
-        Ok(secret) => with_cookie(page, &secret, SESSION_LIFETIME.as_secs(), "/ui/"),
+        Ok(secrets) => {
+            let opening = opening_page(StatusCode::OK, secrets.origin_key);
+            with_cookie(page, &secrets.secret, SESSION_LIFETIME.as_secs(), opening)
+        }
         Err(failure) => ask_to_log_in(failure.status(), Some(&failure.message)),
     }
 }
 
 pub fn log_out(page: &WebPageState, headers: &HeaderMap) -> Response {
     page.sessions.take(session_secret(page, headers));
-    with_cookie(page, "", 0, LOGIN_PATH)
+    with_cookie(page, "", 0, Redirect::to(LOGIN_PATH).into_response())
 }
 
 /// Returns the secret in the request's cookie; empty if it has none.
@@ -99,8 +129,8 @@ pub fn session_secret<'a>(page: &WebPageState, headers: &'a HeaderMap) -> &'a st
     own.map_or("", |(_, secret)| secret)
 }
 
-fn with_cookie(page: &WebPageState, secret: &str, lifetime_s: u64, next: &str) -> Response {
+fn with_cookie(page: &WebPageState, secret: &str, lifetime_s: u64, response: Response) -> Response {
     let name = &page.cookie_name;
     let cookie = format!("{name}={secret}; Max-Age={lifetime_s}; Path=/; Secure; HttpOnly; SameSite=Strict");
-    ([(SET_COOKIE, cookie)], Redirect::to(next)).into_response()
+    ([(SET_COOKIE, cookie)], response).into_response()
 }

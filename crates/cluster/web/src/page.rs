@@ -1,7 +1,8 @@
 //! The service: its routes, the checks before them, and the headers of every response.
 //!
-//! One function decides about every request, in the order of what it needs: nothing, a session, a session and its form token.
-//! Rejected: a layer for each check, with which a new route is open until somebody adds it to the right router.
+//! One function decides about every request, in the order of what it needs: nothing, or a session's cookie with its key (for a
+//! read) or its form token (for a change). Rejected: a layer for each check, with which a new route is open until somebody adds
+//! it to the right router.
 
 use std::sync::Arc;
 
@@ -18,7 +19,7 @@ use tokio::sync::Semaphore;
 
 use crate::calls::{PageCalls, SharedAnswer};
 use crate::limits::{FORM_BYTES_MAX, FORM_WITHIN, SESSION_LIFETIME, SIMULATIONS_MAX, STREAMS_MAX, TICKET_LIFETIME};
-use crate::login::{self, LOGIN_PATH, ask_to_log_in};
+use crate::login::{self, KEY_HEADER, LOGIN_PATH, ask_to_log_in};
 use crate::query::PageQuery;
 use crate::sessions::LoginTable;
 use crate::state::{PageDependencies, SessionRequest, WebPageState};
@@ -108,9 +109,23 @@ async fn route(page: Arc<WebPageState>, api: Router, request: Request) -> Respon
         let why = "this form is not from your session: go back, and load the page again";
         return (StatusCode::FORBIDDEN, why).into_response();
     }
-    // A stream opens after each page, and reads nothing.
-    if path == "/ui/live" && form.is_none() {
-        return live::open(&page, &login, secret);
+    let query = PageQuery::parse(head.uri.query().unwrap_or_default());
+    if form.is_none() {
+        let is_stream = path == "/ui/live";
+        let key = match headers.get(KEY_HEADER) {
+            Some(key) => key.to_str().unwrap_or_default(),
+            // An `EventSource` cannot send headers.
+            None if is_stream => query.get("key"),
+            None => return login::ask_for_key(headers),
+        };
+        if !login.has_origin_key(key) {
+            let problem = "This browser does not have the key of your session.";
+            return ask_to_log_in(StatusCode::UNAUTHORIZED, Some(problem));
+        }
+        // A stream opens after each page, and reads nothing.
+        if is_stream {
+            return live::open(&page, &login, secret);
+        }
     }
     let (caller, is_refresh) = (login.caller.clone(), headers.contains_key("revoada-refresh"));
     let refused = login.refused_reads(standing.as_ref().ok(), is_refresh);
@@ -118,7 +133,7 @@ async fn route(page: Arc<WebPageState>, api: Router, request: Request) -> Respon
         page,
         login,
         calls: PageCalls { api, caller, refused },
-        query: PageQuery::parse(head.uri.query().unwrap_or_default()),
+        query,
         standing,
     };
     match (path, form.is_some()) {

@@ -1,7 +1,7 @@
 //! Tickets and sessions, in the memory of one node.
 //!
 //! Both keep the caller who asked for the ticket, with its credential, so every request is decided by that user's present
-//! permissions. Only digests of the secrets are kept. Rejected: signed cookies, which cannot be logged out or used once.
+//! permissions. Of tickets and cookies, only digests are kept. Rejected: signed cookies, which cannot be logged out or used once.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,6 +23,8 @@ pub struct PageLogin {
     pub caller: AuthenticatedCaller,
     /// The secret that each form of the session has to send back.
     pub form_token: String,
+    /// The secret that each read of the session has to send besides the cookie.
+    pub origin_key: String,
     /// The result of the last action, until a page has shown it.
     pub notice: Mutex<Option<PageNotice>>,
     pub streams: Arc<Semaphore>,
@@ -45,8 +47,24 @@ impl PageLogin {
 
     /// Compares a form's token in constant time.
     pub fn has_token(&self, token: &str) -> bool {
-        blake3::hash(token.as_bytes()) == blake3::hash(self.form_token.as_bytes())
+        is_same_secret(token, &self.form_token)
     }
+
+    /// Compares a read's key in constant time.
+    pub fn has_origin_key(&self, key: &str) -> bool {
+        is_same_secret(key, &self.origin_key)
+    }
+}
+
+fn is_same_secret(given: &str, own: &str) -> bool {
+    blake3::hash(given.as_bytes()) == blake3::hash(own.as_bytes())
+}
+
+/// The secrets of a new login.
+pub struct LoginSecrets {
+    /// The one by which the table finds it.
+    pub secret: String,
+    pub origin_key: String,
 }
 
 /// Logins by the digests of their secrets.
@@ -65,8 +83,8 @@ impl LoginTable {
         Self { lifetime, logins }
     }
 
-    /// Adds a login, and returns its secret.
-    pub fn open(&self, caller: AuthenticatedCaller, random: [u8; 32]) -> Result<String, Failure> {
+    /// Adds a login, and returns its secrets.
+    pub fn open(&self, caller: AuthenticatedCaller, random: [u8; 32]) -> Result<LoginSecrets, Failure> {
         let (mut logins, now) = (self.logins.lock(), Instant::now());
         logins.retain(|_, login| login.expires > now);
         let own = logins.iter().filter(|(_, login)| login.caller.user() == caller.user());
@@ -80,17 +98,18 @@ impl LoginTable {
             return Err(Failure::new(ErrorKind::Exhausted, message));
         }
         let derive = |purpose: &str| blake3::keyed_hash(&random, purpose.as_bytes()).to_hex()[..32].to_owned();
+        let (secret, origin_key) = (derive("secret"), derive("origin"));
         let login = PageLogin {
             caller,
             form_token: derive("form"),
+            origin_key: origin_key.clone(),
             notice: Mutex::default(),
             streams: Arc::new(Semaphore::new(STREAMS_OF_SESSION_MAX)),
             refused: Mutex::default(),
             expires: now + self.lifetime,
         };
-        let secret = derive("secret");
         logins.insert(key_of(&secret), Arc::new(login));
-        Ok(secret)
+        Ok(LoginSecrets { secret, origin_key })
     }
 
     /// Returns the login with this secret, unless it has expired.

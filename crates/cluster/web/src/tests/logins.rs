@@ -9,7 +9,7 @@ use revoada_store::access::AuthenticatedCaller;
 use revoada_store::access::testing::add_user;
 use tokio::time::{Instant, advance, timeout};
 
-use super::rig::{PageRig, assert_has};
+use super::rig::{PageRig, assert_has, text_of};
 use crate::limits::{LOGINS_OF_USER_MAX, SESSION_LIFETIME, STREAMS_OF_SESSION_MAX, TICKET_LIFETIME};
 
 #[tokio::test(start_paused = true)]
@@ -47,6 +47,35 @@ async fn without_a_session_every_path_only_says_how_to_log_in() {
     assert_eq!(start.headers()["cache-control"], "no-store");
     let policy = start.headers()["content-security-policy"].to_str().unwrap();
     assert_has(policy, &["default-src 'none'", "frame-ancestors 'none'"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_cookie_alone_gets_no_data_and_no_secret() {
+    let rig = PageRig::of(5);
+    let (mut session, other) = (rig.as_root().await, rig.as_root().await);
+    let (form, key, cookie) = (session.form().await, session.key.clone(), session.cookie.clone());
+    let with_cookie = |path: &str| Request::get(path).header("cookie", &cookie);
+    let stream = rig.send(with_cookie(&format!("/ui/live?key={key}")), "").await;
+    assert_eq!(stream.status(), StatusCode::OK);
+    let navigation = rig
+        .send(with_cookie("/ui/").header("sec-fetch-dest", "document"), "")
+        .await;
+    assert_eq!(navigation.status(), StatusCode::OK);
+    let mut pages = vec![text_of(navigation.into_body()).await];
+
+    session.key.clone_from(&other.key);
+    let question = "/ui/action?do=remove&name=node-5";
+    for path in ["/ui/", "/ui/live", "/ui/chain/export", "/ui/chain/trust", question] {
+        let answer = rig.send(with_cookie(path), "").await;
+        assert_eq!(answer.status(), StatusCode::UNAUTHORIZED, "{path}");
+        pages.push(text_of(answer.into_body()).await);
+        pages.push(session.read(StatusCode::UNAUTHORIZED, path).await);
+    }
+    for page in pages {
+        for hidden in ["node-", key.as_str(), form.trim_start_matches("token=")] {
+            assert!(!page.contains(hidden), "{page}");
+        }
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -19,6 +19,7 @@ use tower::ServiceExt as _;
 
 use super::cluster::{NOW_MS, StagedCluster};
 use crate::calls::PageCalls;
+use crate::login::KEY_HEADER;
 use crate::{PageDependencies, WebPage};
 
 pub struct PageRig {
@@ -100,15 +101,12 @@ impl PageRig {
 
     pub async fn log_in(&self, caller: AuthenticatedCaller) -> RigSession<'_> {
         let answer = self.send(Request::post("/ui/login"), &self.ticket(caller).await).await;
-        let cookie = answer.headers()["set-cookie"]
-            .to_str()
-            .unwrap()
-            .split(';')
-            .next()
-            .unwrap();
+        let (head, body) = answer.into_parts();
+        let cookie = head.headers["set-cookie"].to_str().unwrap().split(';').next().unwrap();
         RigSession {
             rig: self,
             cookie: format!("__Host-revoada-7201=other; {cookie}"),
+            key: between(&text_of(body).await, "data-key=\"", "\"").to_owned(),
         }
     }
 
@@ -120,25 +118,29 @@ impl PageRig {
 pub struct RigSession<'a> {
     rig: &'a PageRig,
     pub cookie: String,
+    pub key: String,
 }
 
 impl RigSession<'_> {
+    fn request(&self, path: &str) -> request::Builder {
+        let request = Request::get(path).header("cookie", &self.cookie);
+        request.header(KEY_HEADER, &self.key)
+    }
+
     pub async fn get(&self, path: &str) -> Response {
-        self.rig
-            .send(Request::get(path).header("cookie", &self.cookie), "")
-            .await
+        self.rig.send(self.request(path), "").await
     }
 
     /// Fetches a view again as the script does, and returns its status.
     pub async fn refresh(&self, path: &str) -> StatusCode {
-        let request = Request::get(path).header("cookie", &self.cookie);
-        self.rig.send(request.header("revoada-refresh", "1"), "").await.status()
+        let request = self.request(path).header("revoada-refresh", "1");
+        self.rig.send(request, "").await.status()
     }
 
     /// Returns a page that has this status.
     pub async fn read(&self, status: StatusCode, path: &str) -> String {
         let (head, body) = self.get(path).await.into_parts();
-        let page = String::from_utf8(to_bytes(body, usize::MAX).await.unwrap().into()).unwrap();
+        let page = text_of(body).await;
         assert_eq!(head.status, status, "{path}: {page}");
         page
     }
@@ -159,6 +161,10 @@ impl RigSession<'_> {
         let request = Request::post(path).header("cookie", &self.cookie);
         self.rig.send(request, form).await.status()
     }
+}
+
+pub async fn text_of(body: Body) -> String {
+    String::from_utf8(to_bytes(body, usize::MAX).await.unwrap().into()).unwrap()
 }
 
 /// Returns the first text between two marks.

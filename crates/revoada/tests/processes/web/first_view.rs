@@ -26,6 +26,7 @@ struct PageReader {
     tls: TlsConnector,
     address: SocketAddr,
     cookie: String,
+    key: String,
 }
 
 impl PageReader {
@@ -39,12 +40,16 @@ impl PageReader {
             tls: TlsConnector::from(client.config(&[]).unwrap()),
             address: node.config.http.as_ref().unwrap().listen,
             cookie: String::new(),
+            key: String::new(),
         };
         let ticket = node.client().page_ticket().await.unwrap();
         let form = format!("ticket={}", ticket.path.split_once('#').unwrap().1);
         let answer = reader.send(Request::post("/ui/login"), form).await;
         let cookie = answer.headers()["set-cookie"].to_str().unwrap();
         reader.cookie.push_str(cookie.split(';').next().unwrap());
+        let page = String::from_utf8_lossy(answer.body());
+        let (_, rest) = page.split_once("data-key=\"").unwrap();
+        reader.key.push_str(rest.split('"').next().unwrap());
         reader
     }
 
@@ -53,6 +58,7 @@ impl PageReader {
         tcp.set_nodelay(true).unwrap();
         let stream = self.tls.connect("localhost".try_into().unwrap(), tcp).await.unwrap();
         let request = request.header("host", "localhost").header("cookie", &self.cookie);
+        let request = request.header("revoada-key", &self.key);
         let request = request.body(Body::from(body)).unwrap();
         http_client::exchange(stream, request, 1 << 20).await.unwrap()
     }

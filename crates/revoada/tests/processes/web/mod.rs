@@ -20,6 +20,7 @@ use rig::WebRig;
 async fn an_operator_runs_a_cluster_from_the_browser() {
     let mut rig = WebRig::start().await;
     logs_in_once(&rig).await;
+    needs_the_key_of_its_origin(&rig).await;
     undoes_a_change_by_keyboard(&rig).await;
     reads_a_log(&rig).await;
     a_viewer_only_looks(&rig).await;
@@ -81,6 +82,22 @@ async fn logs_in_once(rig: &WebRig) {
     browser.shows("h1", "Log in").await;
     browser.open(&link).await;
     browser.shows("main", "This link was already used").await;
+    rig.log_in(&rig.run("ui")).await;
+}
+
+async fn needs_the_key_of_its_origin(rig: &WebRig) {
+    let browser = &rig.browser;
+    let with_cookie_alone = "const answer = await fetch('/ui/');
+        const token = document.querySelector('[name=token]').value;
+        return [answer.status, (await answer.text()).includes(token)]";
+    assert_eq!(browser.script(with_cookie_alone).await, json!([401, false]));
+    // A new tab has the storage of the origin, and not that of this tab.
+    browser.script("sessionStorage.clear()").await;
+    rig.open("/ui/").await;
+    browser.shows("h1", "Overview").await;
+    // The next live update is refused, and reloads the page.
+    browser.script("localStorage.clear()").await;
+    browser.shows("main", "does not have the key of your session").await;
     rig.log_in(&rig.run("ui")).await;
 }
 
@@ -277,9 +294,9 @@ async fn keeps_the_focus_through_an_error(rig: &WebRig, focused: &str) {
 /// Verifies the real export, and copies of it in which the last block is damaged in four ways, and the end in two; then the
 /// export with a malformed list of keys, and with keys of order 1 and 8. Returns null until the last block has a witness.
 const TAMPERING: &str = "
-    const { verifyChain, deriveKey } = await import(document.querySelector('script').src);
-    const real = new Uint8Array(await (await fetch('/ui/chain/export')).arrayBuffer());
-    const trust = await (await fetch('/ui/chain/trust')).text();
+    const { verifyChain, deriveKey, download } = await import(document.querySelector('script').src);
+    const real = new Uint8Array(await (await download('/ui/chain/export')).arrayBuffer());
+    const trust = await (await download('/ui/chain/trust')).text();
     if (!(await verifyChain(real, trust)).blocks.at(-1).witnesses.length) return null;
     const starts = [];
     for (let at = 84; real[at] === 66; at += 40 + new DataView(real.buffer).getUint32(at + 4)) starts.push(at);

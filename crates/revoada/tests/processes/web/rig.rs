@@ -95,6 +95,7 @@ impl WebRig {
 
     pub async fn open(&self, path: &str) {
         self.browser.open(&format!("{}{path}", self.origin)).await;
+        self.browser.yields("return !document.querySelector('#opening')").await;
     }
 
     /// Checks the present view with axe-core: light on a desk, and dark on a phone, where it has to fit. With
