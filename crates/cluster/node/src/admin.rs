@@ -53,7 +53,7 @@ use crate::directory::{NamedMember, StoredDirectory};
 use crate::driver::{RoleDriver, StepError};
 use crate::events::StoredEvents;
 use crate::hooks::{BackupReports, RoomCheck, StopReason};
-use crate::joining::admit;
+use crate::joining::{admit, authors};
 use crate::request_codes::{
     DECLARE, EVENTS, FINISH_UPGRADE, JOIN, MEMBERS, PERMIT, RESTART, ROSTER, SHAPE, STATUS, UNTRUSTED,
 };
@@ -554,7 +554,9 @@ impl<R: Runtime> ClusterAdmin for NodeAdmin<R> {
     async fn join_permits(&self) -> Result<JoinPermitList, AdminError> {
         self.require_data().await?;
         let now_ms = (self.driver.clock_ms)();
-        Ok(self.driver.consensus.read(|state| admit::list(state, now_ms)))
+        let mut list = self.driver.consensus.read(|state| admit::list(state, now_ms));
+        authors::mark_lapsed(&self.driver, &mut list);
+        Ok(list)
     }
 
     async fn renew_api_token(&self, digest: Digest) -> Result<(), AdminError> {

@@ -559,7 +559,8 @@ pub trait ClusterAdmin: Send + Sync {
     /// the outcome unknown.
     async fn permit_join(&self, request: JoinPermitRequest) -> Result<PermittedJoin, AdminError>;
 
-    /// As [`Self::permit_join`], and names `user` in the block that admits the machine.
+    /// As [`Self::permit_join`], and names `user` in the block that admits the machine. The permit ends when `user`
+    /// is no administrator any more.
     async fn permit_join_as(&self, _user: &str, request: JoinPermitRequest) -> Result<PermittedJoin, AdminError> {
         self.permit_join(request).await
     }

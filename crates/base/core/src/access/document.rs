@@ -7,7 +7,9 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use super::{ANY, API_VERSION, AccessVerb, GROUP, OPERATOR, ReadyRole, cluster_resource, resource_of_kind};
+use super::{
+    ANY, API_VERSION, AccessVerb, GROUP, OPERATOR, ReadyRole, cluster_resource, is_local_user, resource_of_kind,
+};
 use crate::limits::{ACCESS_KEYS_MAX, ACCESS_ROLE_PERMISSIONS_MAX};
 use crate::resource::ResourceRef;
 
@@ -296,8 +298,8 @@ fn field<T: DeserializeOwned>(content: &Value, name: &str) -> Result<T, String> 
 }
 
 fn check_user(name: &str, spec: &UserSpec) -> Result<(), String> {
-    // The audit log uses the first three for callers that are not users, and Kubernetes reserves the last.
-    if name == OPERATOR || name == "root" || name.starts_with("uid ") || name.starts_with("system:") {
+    // The audit log uses the first two for callers that are not users, and Kubernetes reserves the last.
+    if name == OPERATOR || is_local_user(name) || name.starts_with("system:") {
         return Err("this name is reserved; choose another one".to_owned());
     }
     if name.trim() != name {

@@ -75,6 +75,11 @@ pub const HOST_ACCESS: &str = "hostaccess";
 /// repository `team/shop` is in the namespace `team`, and `shop` is in `default`.
 pub const IMAGES: &str = "images";
 
+/// Returns true if this is the name of a control socket's caller: `root`, or `uid 1000`. No `User` has such a name.
+pub fn is_local_user(name: &str) -> bool {
+    name == "root" || name.starts_with("uid ")
+}
+
 /// The subject of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AccessSubject<'a> {

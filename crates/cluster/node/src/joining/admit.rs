@@ -24,7 +24,7 @@ use revoada_store::admin::joining::{
 use serde::{Deserialize, Serialize};
 
 use super::message::{JoinRefusal, JoinRefusalKind};
-use super::shared_permit;
+use super::{authors, shared_permit};
 use crate::directory::{MemberContacts, MemberDirectory};
 use crate::driver::RoleDriver;
 use crate::quorum::lacks_quorum;
@@ -307,6 +307,7 @@ fn status(roles: &Roles, permit: &JoinPermit, now_ms: u64) -> JoinPermitStatus {
         created: Timestamp::from_ms(permit.created_ms).rfc3339_seconds(),
         expires: Timestamp::from_ms(permit.expires_ms).rfc3339_seconds(),
         used_by: permit.used_by.as_ref().map(name),
+        created_by: permit.created_by.clone(),
         shared: None,
     }
 }
@@ -387,6 +388,7 @@ pub(crate) async fn admit<R: Runtime>(
         }
         Err(refused) => return Err(denied(&refused)),
     };
+    authors::check(driver, user)?;
     // It may have been removed since the permit was created.
     let lost = terms.replaces.as_ref().and_then(|id| observed.roles.get(id));
     let replaced = lost.filter(|record| record.is_member());

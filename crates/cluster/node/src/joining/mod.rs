@@ -6,6 +6,7 @@
 //! replicate no log learn from the others who is a member ([`crate::directory`]).
 
 pub(crate) mod admit;
+pub(crate) mod authors;
 pub mod machine;
 pub mod message;
 pub(crate) mod shared_permit;

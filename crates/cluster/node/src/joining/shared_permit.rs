@@ -13,6 +13,7 @@ use revoada_mesh::runtime::Runtime;
 use revoada_store::admin::joining::{JoinPermitRequest, JoinPermitState, JoinPermitStatus, SharedPermitStatus};
 
 use super::admit::{self, AdmittedNode, CheckedJoiner};
+use super::authors;
 use super::message::{JoinRefusal, JoinRefusalKind};
 use crate::directory::{MemberContacts, MemberDirectory};
 use crate::driver::RoleDriver;
@@ -82,6 +83,7 @@ pub(crate) fn permit_status(permit: &SharedPermit, nodes: usize, now_ms: u64) ->
         created: Timestamp::from_ms(permit.created_ms).rfc3339_seconds(),
         expires: Timestamp::from_ms(permit.expires_ms).rfc3339_seconds(),
         used_by: None,
+        created_by: permit.created_by.clone(),
         shared: Some(SharedPermitStatus {
             uses: permit.uses,
             uses_max: permit.uses_max,
@@ -124,6 +126,7 @@ pub(crate) async fn admit<R: Runtime>(
         .ok_or_else(|| denied(&"the node that was asked did not report the address of this machine"))?;
     let now_ms = (driver.clock_ms)();
     permit.admits(source, now_ms).map_err(|refused| denied(&refused))?;
+    authors::check(driver, permit.created_by.as_deref())?;
     if !joiner.is_reached {
         return Ok(None);
     }

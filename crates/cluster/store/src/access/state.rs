@@ -3,12 +3,15 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use revoada_core::access::{AccessDocuments, AccessObject, AccessPolicy};
+use revoada_core::access::{AccessDocuments, AccessObject, AccessPolicy, AccessSubject, OPERATOR, is_local_user};
 use revoada_core::keyspace::{KeyEntry, KeyRange, KeyspaceView, RangeQuery, Revision, space};
 use revoada_core::resource::{ResourceRef, key, parse_key, stored};
 use serde::{Deserialize, Serialize};
 
 use crate::resources::StoredResource;
+
+/// The record that revokes the operator's token.
+pub(super) const REVOKED_RECORD: &[u8] = b"revoked";
 
 /// Returns the key of an object.
 pub(super) fn key_of(reference: &ResourceRef) -> Bytes {
@@ -71,6 +74,11 @@ pub struct AccessState {
 }
 
 impl AccessState {
+    /// Reads the state in a view of the keyspace. It parses all documents.
+    pub fn of(view: &KeyspaceView) -> Self {
+        Self::read(AccessRecords::of(view), &Self::default())
+    }
+
     /// Reads the records. Documents that `former` has at the same revision are not parsed again.
     pub(super) fn read(records: AccessRecords, former: &Self) -> Self {
         let mut state = Self::default();
@@ -136,6 +144,18 @@ impl AccessState {
     /// Returns the revision of the keyspace at which they were read.
     pub fn revision(&self) -> Revision {
         self.records.revision
+    }
+
+    /// Returns true if the caller with this name may do everything. `operator` may until its token is revoked.
+    pub fn is_administrator(&self, name: &str) -> bool {
+        match name {
+            OPERATOR => !self.is_operator_revoked(),
+            _ => is_local_user(name) || self.policy.is_administrator(AccessSubject::User(name)),
+        }
+    }
+
+    pub(super) fn is_operator_revoked(&self) -> bool {
+        self.operator_token.as_deref() == Some(REVOKED_RECORD)
     }
 
     /// Returns true if the cluster has users besides `operator`.

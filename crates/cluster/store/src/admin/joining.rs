@@ -44,7 +44,7 @@ pub enum JoinPermitState {
     Open,
     /// A machine has joined with it.
     Used,
-    /// It has expired.
+    /// It has expired, or its author has lost the permission to create it.
     Expired,
 }
 
@@ -80,6 +80,9 @@ pub struct JoinPermitStatus {
     pub expires: String,
     /// The node that joined with it.
     pub used_by: Option<String>,
+    /// The user who created it, and with whose permission it ends; none if an old version created it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub created_by: Option<String>,
     /// Its uses, if machines join with it as untrusted nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shared: Option<SharedPermitStatus>,

@@ -144,17 +144,30 @@ async fn users_and_tokens_are_added_explained_revoked_and_outlast_a_restore() {
     boss.run(0, "token rotate operator --to operator");
 }
 
-#[test]
-fn the_removal_of_a_user_names_the_join_tokens_that_outlive_it() {
+#[tokio::test]
+async fn a_join_token_ends_for_good_when_its_author_loses_the_permission() {
     let site = Site::new();
-    let first = site.first("lab");
-    let warns = || {
-        first.does(&["token", "create", "--as", "bob", "--role", "admin"], "");
-        let removed = first.run(&["user", "remove", "bob"], "");
-        assert!(removed.status.success(), "{removed:?}");
-        String::from_utf8_lossy(&removed.stderr).contains("join tokens stay valid")
-    };
-    assert!(!warns());
+    let (first, second) = (site.first("lab"), site.machine("b"));
+    let token = first.does(&["token", "create", "--as", "bob", "--role", "admin"], "");
+    let (file, ca) = (first.folder.join("bob.token"), first.folder.join("ca.crt"));
+    fs::write(&file, token).unwrap();
+    let mut command = Command::new(program());
+    command.args(["join-token", "create"]).env("NO_PROXY", "*");
+    command.arg(format!("--endpoint=https://{}", first.http));
+    let created = command.arg("--token").arg(file).arg("--ca").arg(ca).output().unwrap();
+    assert!(created.status.success(), "{created:?}");
+    let of_bob = String::from_utf8(created.stdout).unwrap();
     first.token(&[]);
-    assert!(warns());
+
+    first.does(&["user", "remove", "bob", "--role", "admin"], "");
+    assert!(second.refuses(&["join"], &of_bob).contains("revoked"));
+    until("only the other token is left", PATIENCE, async || {
+        let listed = first.does(&["join-token", "list", "-o", "json"], "");
+        let items = serde_json::from_str::<Value>(&listed).unwrap()["items"].take();
+        let is_left = items.as_array().unwrap().len() == 1 && items[0]["state"] == "open";
+        is_left.then_some(()).ok_or(listed)
+    })
+    .await;
+    first.does(&["user", "add", "bob", "--role", "admin"], "");
+    assert!(second.refuses(&["join"], &of_bob).contains("revoked"));
 }

@@ -175,6 +175,23 @@ async fn a_token_expires_and_a_much_later_change_deletes_it() {
 }
 
 #[tokio::test]
+async fn an_author_is_an_administrator_only_while_it_has_the_role_in_the_whole_cluster() {
+    let ((access, _), root) = (cluster(), root());
+    for (name, role, namespace) in [("ada", "admin", ""), ("bob", "admin", "prod"), ("eve", "edit", "")] {
+        testing::add_user(&access, name, role, namespace).await.unwrap();
+    }
+    let administrators = || {
+        let mut names = vec!["root", "uid 1000", OPERATOR, "ada", "bob", "eve", "nobody"];
+        names.retain(|name| access.at_hand().is_administrator(name));
+        names
+    };
+    assert_eq!(administrators(), ["root", "uid 1000", OPERATOR, "ada"]);
+    access.remove_user(&root, "ada").await.unwrap();
+    access.revoke_tokens(&root, &[OPERATOR.to_owned()]).await.unwrap();
+    assert_eq!(administrators(), ["root", "uid 1000"]);
+}
+
+#[tokio::test]
 async fn the_last_administrator_cannot_revoke_or_remove_itself() {
     let (access, _) = cluster();
     let (operator, own) = (bearer(&access, OPERATOR_TOKEN).await.unwrap(), [OPERATOR.to_owned()]);

@@ -15,6 +15,7 @@ use super::{
     CreatedToken, ListedToken, ListedTokens, NamedRoles, OperatorTokenState, TokenCreation, absent, check_name, on_all,
     planned, reference_of_user, with_keys,
 };
+use crate::access::state::REVOKED_RECORD;
 use crate::access::{
     AccessControl, AccessState, AccessWrite, AuthenticatedCaller, CallerStanding, PlannedAccessChange,
 };
@@ -25,16 +26,10 @@ use crate::limits::{EXPIRED_TOKEN_KEPT_MS, TOKEN_TTL_MS_MAX, TOKEN_TTL_MS_MIN};
 pub const TOKEN_PREFIX: &str = "rvt_";
 /// Length of a token's id, in hex digits.
 const TOKEN_ID_CHARS: usize = 12;
-/// The record that revokes the operator's token.
-const REVOKED_RECORD: &[u8] = b"revoked";
 
 /// Returns the id of a token: the beginning of its digest.
 pub fn token_id(token: &str) -> String {
     blake3::hash(token.as_bytes()).to_hex()[..TOKEN_ID_CHARS].to_owned()
-}
-
-fn is_revoked(state: &AccessState) -> bool {
-    state.operator_token.as_deref() == Some(REVOKED_RECORD)
 }
 
 fn tokens_of(state: &AccessState) -> impl Iterator<Item = (&ResourceRef, &TokenSpec)> {
@@ -163,7 +158,8 @@ impl AccessControl {
             }
             let writes = tokens.iter().cloned().map(AccessWrite::Delete).collect();
             Ok(PlannedAccessChange {
-                revokes_operator: (has_operator && !is_revoked(state)).then_some(Bytes::from_static(REVOKED_RECORD)),
+                revokes_operator: (has_operator && !state.is_operator_revoked())
+                    .then_some(Bytes::from_static(REVOKED_RECORD)),
                 ..self.with_cleanup(state, &standing, writes)
             })
         };
@@ -173,7 +169,7 @@ impl AccessControl {
     pub(super) fn operator_token_state(&self, state: &AccessState) -> OperatorTokenState {
         match self.operator_token(state) {
             Ok(_) => OperatorTokenState::Valid,
-            Err(_) if is_revoked(state) => OperatorTokenState::Revoked,
+            Err(_) if state.is_operator_revoked() => OperatorTokenState::Revoked,
             Err(_) => OperatorTokenState::Absent,
         }
     }

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use revoada_core::access::{OPERATOR, token_digest};
+use revoada_core::access::{OPERATOR, is_local_user, token_digest};
 use revoada_core::error::ErrorKind;
 use revoada_store::access::users::TOKEN_PREFIX;
 use revoada_system::durable_file::{self, FileReaders};
@@ -98,8 +98,7 @@ async fn must_not_need(context: &CommandContext, pending: &Path) -> Result<(), C
 /// Refuses a caller whose token file is its own, not that of `operator`: the new token would overwrite it.
 async fn refuse_other_users(context: &CommandContext) -> Result<(), CliError> {
     let user = context.call(async |client| client.login_info().await).await?.user;
-    // The last two are the callers of a control socket.
-    if user == OPERATOR || user == "root" || user.starts_with("uid ") {
+    if user == OPERATOR || is_local_user(&user) {
         return Ok(());
     }
     let message = format!("you are {user:?}, so the command needs a file for the new token of operator");

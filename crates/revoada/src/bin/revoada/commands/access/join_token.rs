@@ -291,6 +291,7 @@ mod tests {
             created: "2025-11-24T15:00:00.000Z".to_owned(),
             expires: "2025-11-24T16:00:00.000Z".to_owned(),
             used_by: Some("node-12".to_owned()),
+            created_by: None,
             shared: None,
         };
         assert_fits(&table(&JoinPermitList { items: vec![permit] }, OutputDevice::PLAIN));

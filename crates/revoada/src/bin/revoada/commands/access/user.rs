@@ -235,16 +235,18 @@ async fn remove(
     context.out.value(&shown, || what + "\n")
 }
 
-/// Warns of open join tokens: they outlive their creators, and root on a machine that joins is an administrator. The removal
-/// has succeeded even if this user may not list them.
+/// Warns of open join tokens without an author: no removal ends them, and root on a machine that joins is an administrator.
+/// The removal has succeeded even if this user may not list them.
 async fn warn_of_join_tokens(context: &CommandContext) {
     let listed = context.call(async |client| client.join_permits().await).await;
     let permits = listed.map(|listed| listed.items).unwrap_or_default();
-    let open = permits.iter().filter(|permit| permit.state == JoinPermitState::Open);
+    let open = permits
+        .iter()
+        .filter(|permit| permit.state == JoinPermitState::Open && permit.created_by.is_none());
     let ids: Vec<&str> = open.map(|permit| permit.id.as_str()).collect();
     if !ids.is_empty() {
         context.out.warn(&format!(
-            "these join tokens stay valid, whoever created them: {}; revoke one with `revoada join-token revoke ID`",
+            "these join tokens stay valid, because they have no recorded author: {}; revoke one with `revoada join-token revoke ID`",
             ids.join(", ")
         ));
     }
