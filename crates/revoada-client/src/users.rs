@@ -53,6 +53,11 @@ impl Client {
         self.json(self.post_json("/v1/tokens".to_owned(), creation)?).await
     }
 
+    /// Returns a token with the caller's permissions that lasts a day. Only a control socket issues it.
+    pub async fn local_token(&self) -> Result<CreatedToken, ClientError> {
+        self.json(self.change(Method::POST, "/v1/tokens/local")).await
+    }
+
     /// Revokes all of these tokens, or none.
     pub async fn revoke_tokens(&self, revocation: &TokenRevocation) -> Result<(), ClientError> {
         let request = self.post_json("/v1/tokens/revoke".to_owned(), revocation)?;

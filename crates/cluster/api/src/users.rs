@@ -6,6 +6,7 @@
 //! | `DELETE /v1/users/{name}` | delete a user with its tokens |
 //! | `POST /v1/users/{name}/remove` | take keys and roles from a user |
 //! | `GET` `POST /v1/tokens` | list tokens; create one |
+//! | `POST /v1/tokens/local` | return a token of a day to the caller of a control socket |
 //! | `POST /v1/tokens/revoke` | revoke tokens |
 //! | `GET /v1/can` | decide a request of a user, and name the rule |
 
@@ -15,6 +16,7 @@ use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{delete, get, post};
 use axum::{Json, Router};
+use revoada_core::error::ErrorKind;
 use revoada_store::access::users::{
     AddedUser, ListedTokens, ListedUsers, PermissionAnswer, PermissionQuestion, TokenRevocation,
 };
@@ -29,6 +31,7 @@ pub(super) fn routes() -> Router<NativeFace> {
         .route("/v1/users/{name}", delete(remove_user))
         .route("/v1/users/{name}/remove", post(remove_from_user))
         .route("/v1/tokens", get(list_tokens).post(create_token))
+        .route("/v1/tokens/local", post(local_token))
         .route("/v1/tokens/revoke", post(revoke_tokens))
         .route("/v1/can", get(can))
 }
@@ -86,6 +89,21 @@ async fn create_token(
 ) -> Result<Response, Failure> {
     let creation = json_body(&headers, body, "the body is not a valid token request").await?;
     let created = face.backends.access.create_token(&caller, &creation).await?;
+    Ok(([(header::CACHE_CONTROL, "no-store")], Json(created)).into_response())
+}
+
+async fn local_token(State(face): State<NativeFace>, NativeCaller(caller): NativeCaller) -> Result<Response, Failure> {
+    // The previous version reads the token's document, but grants it nothing.
+    let upgrade = face.cluster.status().await?.cluster.upgrade;
+    if let Some(outdated) = upgrade.as_ref().and_then(|upgrade| upgrade.waits_for.first()) {
+        let message = format!(
+            "{} would refuse this token until it runs the new version: upgrade it, or use a token from `revoada token \
+             create`",
+            outdated.node
+        );
+        return Err(Failure::new(ErrorKind::Unsupported, message));
+    }
+    let created = face.backends.access.local_token(&caller).await?;
     Ok(([(header::CACHE_CONTROL, "no-store")], Json(created)).into_response())
 }
 

@@ -41,6 +41,8 @@ pub const TOKEN_TTL_MS_MIN: u64 = 1_000;
 pub const TOKEN_TTL_MS_DEFAULT: u64 = 90 * 86_400_000;
 /// The longest lifetime of a token that expires: ten years.
 pub const TOKEN_TTL_MS_MAX: u64 = 3_653 * 86_400_000;
+/// The lifetime of a token of a control socket's caller: a day.
+pub const LOCAL_TOKEN_TTL_MS: u64 = 86_400_000;
 /// Time for which an expired token is kept: 30 days, so that a node whose clock is days ahead deletes no valid one.
 pub const EXPIRED_TOKEN_KEPT_MS: u64 = 30 * 86_400_000;
 /// The largest file of public SSH keys.

@@ -19,8 +19,8 @@ use revoada_scheduler::{
     JobRecord, JobVariable, RestoredVolume, VolumeKey, VolumeRecord, VolumeStatus, VolumeTransfer, WorkId, WorkNode,
     WorkNodeStatus, WorkState, WrittenHostPath,
 };
-use revoada_store::access::AuthenticatedCaller;
 use revoada_store::access::users::SnapshotUsers;
+use revoada_store::access::{AccessState, AuthenticatedCaller};
 use revoada_store::{Consistency, verify_snapshot};
 use revoada_system::task;
 use tokio::io::AsyncWriteExt as _;
@@ -389,17 +389,23 @@ impl BackupNode {
         let view = self.keyspace.view(Consistency::Linearizable).await?;
         let has_keys = |prefix: &'static [u8]| {
             let query = RangeQuery {
-                limit: 2,
+                limit: 1,
                 ..RangeQuery::of(KeyRange::Prefix(prefix.into()))
             };
             let read = view.range(&query).ok();
-            read.is_none_or(|read| read.entries.iter().any(|entry| entry.key != space::ACCESS_GENERATION))
+            read.is_none_or(|read| !read.entries.is_empty())
         };
+        let access = AccessState::of(&view);
         let has_work = jobs.is_some_and(|state| {
             state.all::<JobRecord>().len() + state.all::<JobVariable>().len() + state.all::<VolumeRecord>().len() > 0
         });
         Ok(PresentData {
-            has_users: has_keys(space::ACCESS),
+            // The token of `job env` must not keep the backup's users out.
+            has_users: access
+                .policy()
+                .documents()
+                .values()
+                .any(|object| !object.is_local_token()),
             has_data: has_resources || has_work || has_keys(RESOURCE_PREFIX) || has_keys(space::ETCD),
         })
     }

@@ -102,7 +102,10 @@ impl AccessPolicy {
                 continue;
             };
             self.check_grant(change.subject, &after, &edit.reference, object)?;
-            check_references(&after, &edit.reference, object)?;
+            // A token of a control socket's caller has no `User`, and may do everything: nobody else may write one.
+            if change.subject != AccessSubject::Root || !object.is_local_token() {
+                check_references(&after, &edit.reference, object)?;
+            }
         }
         check_credentials(&after)?;
         for (count, what, limit) in [

@@ -252,6 +252,11 @@ impl AccessObject {
         }
     }
 
+    /// Returns true for a token of a control socket's caller.
+    pub fn is_local_token(&self) -> bool {
+        matches!(self, Self::Token(spec) if is_local_user(&spec.user))
+    }
+
     /// Returns the content of its document at `reference`.
     pub fn content(&self, reference: &ResourceRef) -> Value {
         let mut content =

@@ -85,7 +85,7 @@ pub fn is_local_user(name: &str) -> bool {
 pub enum AccessSubject<'a> {
     /// Root or the node's own user, on the control socket. It may do everything.
     Root,
-    /// The holder of the cluster's own token. It may do everything.
+    /// The holder of the cluster's own token, or of a token of a control socket's caller. It may do everything.
     Operator,
     /// A user, by name.
     User(&'a str),

@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use revoada_core::Digest;
-use revoada_core::access::{AccessRequest, AccessSubject, GROUP, OPERATOR, cluster_resource};
+use revoada_core::access::{AccessRequest, AccessSubject, GROUP, OPERATOR, cluster_resource, is_local_user};
 use revoada_core::limits::ACCESS_UNCONFIRMED_MAX;
 use revoada_core::timestamp::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -127,7 +127,8 @@ impl AccessControl {
             )),
             Credential::Token(digest) => match (policy.token(digest), self.node().now_ms()) {
                 (Some(token), now_ms) if token.expires_ms.is_some_and(|end| end <= now_ms) => Err(format!(
-                    "this token has expired: by this node's clock it is {}; `revoada token create` creates a new one",
+                    "this token has expired: by this node's clock it is {}; `revoada token create` creates a new one, \
+                     and so does `revoada job env` for Nomad's tools",
                     Timestamp::from_ms(now_ms).rfc3339_seconds()
                 )),
                 (Some(token), _) => Ok(token.user.as_str()),
@@ -262,7 +263,7 @@ impl AuthenticatedCaller {
     pub fn subject(&self) -> AccessSubject<'_> {
         match &self.remote {
             None => AccessSubject::Root,
-            Some(_) if *self.user == *OPERATOR => AccessSubject::Operator,
+            Some(_) if *self.user == *OPERATOR || is_local_user(&self.user) => AccessSubject::Operator,
             Some(_) => AccessSubject::User(&self.user),
         }
     }

@@ -6,6 +6,7 @@
 
 mod authorized_key;
 mod explain;
+mod local_token;
 mod messages;
 mod snapshot;
 #[cfg(test)]

@@ -171,3 +171,29 @@ async fn a_join_token_ends_for_good_when_its_author_loses_the_permission() {
     first.does(&["user", "add", "bob", "--role", "admin"], "");
     assert!(second.refuses(&["join"], &of_bob).contains("revoked"));
 }
+
+#[test]
+fn job_env_exports_one_token_of_a_day_and_init_prints_none() {
+    let site = Site::new();
+    let first = site.machine("lab");
+    let printed = first.does(&["init", "lab", "--api", "jobs"], "");
+    assert!(
+        printed.contains("revoada job env") && !printed.contains("NOMAD_TOKEN"),
+        "{printed}"
+    );
+    let exports = first.does(&["job", "env"], "");
+    assert!(
+        exports.contains("NOMAD_ADDR=http://127.") && exports.contains("NOMAD_TOKEN=rvt_"),
+        "{exports}"
+    );
+    assert_eq!(first.does(&["job", "env"], ""), exports);
+    let listed = |what: &str| {
+        let text = first.does(&[what, "list", "-o", "json"], "");
+        serde_json::from_str::<Value>(&text).unwrap()["items"].take()
+    };
+    assert!(listed("user").as_array().unwrap().is_empty());
+    let tokens = listed("token");
+    assert_eq!(tokens.as_array().unwrap().len(), 1);
+    let time_ms = |field: &str| tokens[0][field].as_u64().unwrap();
+    assert_eq!(time_ms("expires_ms") - time_ms("created_ms"), 86_400_000);
+}

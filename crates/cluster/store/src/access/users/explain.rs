@@ -88,6 +88,7 @@ impl AccessControl {
                 .collect(),
         };
         if subject == AccessSubject::Operator
+            && (!is_own || **caller.user() == *OPERATOR)
             && let Err(why) = self.operator_token(&state)
         {
             answer.reason = why;

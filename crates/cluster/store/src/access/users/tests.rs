@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use revoada_core::access::{TokenSpec, token_digest};
 use revoada_core::error::ErrorKind;
 
 use super::*;
 use crate::access::testing::{self, OPERATOR_TOKEN, TestNode, bearer};
-use crate::limits::EXPIRED_TOKEN_KEPT_MS;
+use crate::limits::{EXPIRED_TOKEN_KEPT_MS, LOCAL_TOKEN_TTL_MS};
 use crate::{MemoryBackend, MemoryKeyspace, StoreBackend, verify_snapshot};
 
 const KEY: &str = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIKxvEa9Wc+sabtpLRzZxpzlPP1W9kDk8+3krgFZVF41G a@b";
@@ -189,6 +190,48 @@ async fn an_author_is_an_administrator_only_while_it_has_the_role_in_the_whole_c
     access.remove_user(&root, "ada").await.unwrap();
     access.revoke_tokens(&root, &[OPERATOR.to_owned()]).await.unwrap();
     assert_eq!(administrators(), ["root", "uid 1000"]);
+}
+
+#[tokio::test]
+async fn a_local_token_lasts_a_day_adds_no_user_and_does_not_accumulate() {
+    let ((access, node), root) = (cluster(), root());
+    let first = access.local_token(&root).await.unwrap();
+    assert_eq!(first.listed.expires_ms, Some(LOCAL_TOKEN_TTL_MS));
+    assert_eq!(access.local_token(&root).await.unwrap().token, first.token);
+    let holder = bearer(&access, &first.token).await.unwrap();
+    assert_eq!(&**holder.user(), "root");
+    holder.require(&AccessRequest::EVERYTHING).await.unwrap();
+    assert_eq!(kind(access.local_token(&holder).await), Some(ErrorKind::Denied));
+    for hour in 1..100 {
+        let now_ms = hour * 3_600_000;
+        node.now_ms.store(now_ms, Ordering::Relaxed);
+        let token = access.local_token(&root).await.unwrap().token;
+        bearer(&access, &token).await.unwrap();
+        assert_eq!(bearer(&access, &first.token).await.is_ok(), now_ms < LOCAL_TOKEN_TTL_MS);
+        assert!(access.at_hand().objects().len() <= 2);
+    }
+    assert!(names(&access).await.is_empty());
+
+    let last = access.local_token(&root).await.unwrap();
+    access.revoke_tokens(&root, &[last.listed.id]).await.unwrap();
+    assert_ne!(access.local_token(&root).await.unwrap().token, last.token);
+}
+
+#[tokio::test]
+async fn only_a_control_socket_writes_a_token_of_its_callers() {
+    let (access, _) = cluster();
+    let admin = testing::add_user(&access, "admin", "admin", "").await.unwrap();
+    for user in ["root", "uid 1000"] {
+        let token = AccessObject::Token(TokenSpec {
+            user: user.to_owned(),
+            digest: token_digest("chosen"),
+            created_ms: 0,
+            expires_ms: None,
+        });
+        let write = AccessWrite::of(&AccessKind::Token.reference("", "chosen"), &token).unwrap();
+        let written = access.change(&admin, &|_| Ok(planned(vec![write.clone()]))).await;
+        assert_eq!(kind(written), Some(ErrorKind::Invalid));
+    }
 }
 
 #[tokio::test]

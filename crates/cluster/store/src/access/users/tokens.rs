@@ -32,7 +32,7 @@ pub fn token_id(token: &str) -> String {
     blake3::hash(token.as_bytes()).to_hex()[..TOKEN_ID_CHARS].to_owned()
 }
 
-fn tokens_of(state: &AccessState) -> impl Iterator<Item = (&ResourceRef, &TokenSpec)> {
+pub(super) fn tokens_of(state: &AccessState) -> impl Iterator<Item = (&ResourceRef, &TokenSpec)> {
     let documents = state.policy().documents().iter();
     documents.filter_map(|(reference, object)| match object {
         AccessObject::Token(spec) => Some((reference, spec)),
@@ -78,11 +78,7 @@ impl AccessControl {
             Ok(standing.clone())
         };
         let standing = caller.check(allowed).await?;
-        let mut random = [0; Digest::BYTES];
-        let drawn = self.node().draw(&mut random);
-        drawn
-            .map_err(|error| StoreError::unavailable_because("the operating system returned no random bytes", error))?;
-        let token = format!("{TOKEN_PREFIX}{}", blake3::Hash::from_bytes(random).to_hex());
+        let token = format!("{TOKEN_PREFIX}{}", self.random_hex()?);
         let reference = AccessKind::Token.reference("", &token_id(&token));
         let created_ms = self.node().now_ms();
         let spec = TokenSpec {
@@ -164,6 +160,14 @@ impl AccessControl {
             })
         };
         self.change(caller, &plan).await.map(drop)
+    }
+
+    pub(super) fn random_hex(&self) -> Result<String, StoreError> {
+        let mut random = [0; Digest::BYTES];
+        let drawn = self.node().draw(&mut random);
+        drawn
+            .map_err(|error| StoreError::unavailable_because("the operating system returned no random bytes", error))?;
+        Ok(hex::encode(random))
     }
 
     pub(super) fn operator_token_state(&self, state: &AccessState) -> OperatorTokenState {

@@ -286,10 +286,9 @@ async fn create(context: &CommandContext, arguments: &InitArguments) -> CommandO
             vec![name],
         )
         .await;
-        nomad = Some(NomadEnvironment::of_machine(&folders, &config)?);
+        nomad = Some(NomadEnvironment::of_machine(&folders, &config));
     }
-    let exports = nomad.as_ref().map(|nomad| nomad.unasked(context.out.device()));
-    let exports = exports.unwrap_or_default();
+    let exports = nomad.as_ref().map(NomadEnvironment::unasked).unwrap_or_default();
     let value = WithNomadEnvironment {
         result: &value,
         environment: nomad.as_ref(),

@@ -457,7 +457,7 @@ fn announce(
 
 /// Returns the variables that the tools of the declared API need.
 fn for_clients(status: &ClusterStatus, nomad: Option<&NomadEnvironment>) -> String {
-    for_etcdctl(status) + &nomad.map(NomadEnvironment::exports).unwrap_or_default()
+    for_etcdctl(status) + &nomad.map(NomadEnvironment::unasked).unwrap_or_default()
 }
 
 /// Reports that some voters are still missing, if that is so: the cluster accepts writes some moments earlier.

@@ -7,7 +7,6 @@ use std::time::Duration;
 use revoada::node::config::{JobsConfig, NodeConfig};
 use revoada_core::error::ErrorKind;
 use revoada_core::text::shell_word;
-use revoada_store::access::users::OperatorTokenState;
 use serde::Serialize;
 use tokio::time::Instant;
 
@@ -20,20 +19,17 @@ use crate::local::process::LocalNodeProcess;
 use crate::local::trial::folder::LocalClusterFolder;
 use crate::local::trial::jobs;
 use crate::local::trial::record::LocalClusterRecord;
-use crate::logins::read_token;
-use crate::output::{OutputDevice, note};
+use crate::output::note;
 
 /// Time limit for the agents of nodes that run to register.
 const READY_LIMIT: Duration = Duration::from_secs(30);
-/// Time limit for the check of the token: a shell waits for `job env`, also while the cluster is down.
-const TOKEN_CHECK_LIMIT: Duration = Duration::from_millis(500);
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// The values of `NOMAD_ADDR` and its companions.
 #[derive(Debug, Serialize)]
 pub struct NomadEnvironment {
     nomad_addr: String,
-    /// None on a machine that has joined, which does not have the operator's token.
+    /// None unless `job env` has asked for it.
     #[serde(skip_serializing_if = "Option::is_none")]
     nomad_token: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -41,16 +37,16 @@ pub struct NomadEnvironment {
 }
 
 impl NomadEnvironment {
-    fn new(mut address: SocketAddr, token: &Path, node_folder: &Path) -> Result<Self, CliError> {
+    fn new(mut address: SocketAddr, node_folder: &Path) -> Self {
         let has_tls = !address.ip().is_loopback();
         if address.ip().is_unspecified() {
             address.set_ip(Ipv4Addr::LOCALHOST.into());
         }
-        Ok(Self {
+        Self {
             nomad_addr: format!("{}://{address}", if has_tls { "https" } else { "http" }),
-            nomad_token: token.exists().then(|| read_token(token)).transpose()?,
+            nomad_token: None,
             nomad_cacert: has_tls.then(|| node_folder.join("ca.crt")),
-        })
+        }
     }
 
     /// Returns those of a running cluster of `up`. One that has switched to this API gets addresses for its next start.
@@ -66,28 +62,24 @@ impl NomadEnvironment {
             .hint("after `revoada down` and `revoada up`, the nodes use other ports")
         })?;
         let first = record.nodes.first().map_or("", |node| &node.name);
-        Self::new(address, &folder.token(), &folder.node(first))
+        Ok(Self::new(address, &folder.node(first)))
     }
 
     /// Returns those of the node of this machine.
-    pub fn of_machine(folders: &MachineFolders, config: &NodeConfig) -> Result<Self, CliError> {
+    pub fn of_machine(folders: &MachineFolders, config: &NodeConfig) -> Self {
         let jobs = config.jobs.clone().unwrap_or_default();
         let address = jobs.shared_address().or(jobs.listen);
         let address = address.unwrap_or(JobsConfig::USUAL_ADDRESS);
-        Self::new(address, &folders.token(), folders.data())
+        Self::new(address, folders.data())
     }
 
-    /// Returns what a command prints although nobody has asked for the variables. Scripts read them from a pipe; a terminal
-    /// would show the token to bystanders.
-    pub fn unasked(&self, device: OutputDevice) -> String {
-        match device.columns {
-            Some(_) => "for Nomad's tools, run: eval \"$(revoada job env)\"\n".to_owned(),
-            None => self.exports(),
-        }
+    /// Returns what a command prints although nobody has asked for the variables. Terminals and logs get no token.
+    pub fn unasked(&self) -> String {
+        self.exports() + "for Nomad's tools, run: eval \"$(revoada job env)\"\n"
     }
 
     /// Returns the commands that set them in a shell.
-    pub fn exports(&self) -> String {
+    fn exports(&self) -> String {
         let ca = self.nomad_cacert.as_deref().map(Path::to_string_lossy);
         let all = [
             ("ADDR", Some(&*self.nomad_addr)),
@@ -146,7 +138,6 @@ pub async fn when_ready(
         record.nodes.iter().map(|node| &*node.name).filter(is_running).collect(),
     )
     .await;
-    warn_of_refused_token(context).await;
     let environment = NomadEnvironment::of_local(folder, record);
     // Jobs run without Nomad's tools.
     Ok(environment
@@ -165,28 +156,14 @@ pub async fn run(context: &CommandContext) -> CommandOutcome {
         );
     }
     let machine = context.machine()?;
-    let environment = match context.local() {
+    let mut environment = match context.local() {
         Ok(mut local) => NomadEnvironment::of_local(&local.folder, &mut local.record)?,
-        Err(error) => NomadEnvironment::of_machine(&machine, &machine.node()?.ok_or(error)?)?,
+        Err(error) => NomadEnvironment::of_machine(&machine, &machine.node()?.ok_or(error)?),
     };
+    let created = context.call(async |client| client.local_token().await).await?;
+    environment.nomad_token = Some(created.token);
     context.out.value(&environment, || environment.exports())?;
-    if environment.nomad_token.is_none() {
-        note("this machine has no token for NOMAD_TOKEN; `revoada token create` creates one");
-    } else {
-        warn_of_refused_token(context).await;
-    }
     Ok(CommandExit::Done)
-}
-
-/// Warns if the cluster refuses the operator's token, which NOMAD_TOKEN has.
-async fn warn_of_refused_token(context: &CommandContext) {
-    if context.out.is_json() {
-        return;
-    }
-    let users = tokio::time::timeout(TOKEN_CHECK_LIMIT, context.call(async |client| client.users().await)).await;
-    if matches!(users, Ok(Ok(users)) if users.operator != OperatorTokenState::Valid) {
-        note("warning: the cluster refuses this NOMAD_TOKEN; `revoada token rotate operator` creates a new one");
-    }
 }
 
 #[cfg(test)]
@@ -194,23 +171,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_terminal_gets_no_token_unasked() {
-        let environment = NomadEnvironment {
-            nomad_addr: "http://127.0.0.1:4646".to_owned(),
-            nomad_token: Some("hunter2".to_owned()),
-            nomad_cacert: None,
-        };
-        assert!(environment.unasked(OutputDevice::PLAIN).contains("NOMAD_TOKEN=hunter2"));
-        assert!(!environment.unasked(OutputDevice::terminal(80)).contains("hunter2"));
-    }
-
-    #[test]
     fn an_address_beyond_loopback_has_tls_and_a_quoted_ca() {
-        let exports = |address: &str| {
-            let environment =
-                NomadEnvironment::new(address.parse().unwrap(), Path::new("/nowhere"), Path::new("/it's"));
-            environment.unwrap().exports()
-        };
+        let exports = |address: &str| NomadEnvironment::new(address.parse().unwrap(), Path::new("/it's")).exports();
         assert_eq!(exports("127.0.0.1:4646"), "export NOMAD_ADDR=http://127.0.0.1:4646\n");
         let expected = "export NOMAD_ADDR=https://127.0.0.1:4646\nexport NOMAD_CACERT='/it'\\''s/ca.crt'\n";
         assert_eq!(exports("0.0.0.0:4646"), expected);

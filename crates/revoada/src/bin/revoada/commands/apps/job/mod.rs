@@ -145,7 +145,7 @@ pub enum JobSubcommand {
     Untrusted(untrusted::UntrustedArguments),
     /// Abandons a job's data on a node, so that the job can start elsewhere
     ReleaseData(ReleaseArguments),
-    /// Prints NOMAD_ADDR and NOMAD_TOKEN for Nomad's tools
+    /// Prints NOMAD_ADDR and a NOMAD_TOKEN of a day, for Nomad's tools
     Env,
 }
 
