@@ -41,6 +41,7 @@ use crate::events::StoredEvents;
 use crate::gate::NodeGate;
 use crate::hooks::{BackupReports, DeclarationCheck, RoomCheck, StopReason, SupervisedComponents};
 use crate::join_handler;
+use crate::joining::authors;
 use crate::positions::PeerPositions;
 use crate::roster::RosterAccess;
 use crate::subsystem::AttachedSubsystems;
@@ -402,6 +403,7 @@ impl<R: Runtime> ClusterMember<R> {
                 self.peers.transport().clone(),
             )),
             Box::pin(witness::run(self.consensus.clone(), self.key.clone())),
+            Box::pin(authors::revoke_lapsed(driver.clone())),
             Box::pin(upgrade::announce(driver.clone(), facts.clone())),
             Box::pin(announce_facts(
                 facts_receiver,

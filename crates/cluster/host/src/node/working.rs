@@ -89,7 +89,6 @@ impl WorkingNode {
         tasks.push(Box::pin(login_secret::keep(consensus.clone(), options.entropy.clone())));
         tasks.push(Box::pin(start_log::joins(config.name.clone(), member.admin.clone())));
         tasks.push(Box::pin(access.clone().keep()));
-        tasks.push(Box::pin(member.admin.clone().revoke_lapsed_permits()));
         if let Some(backups) = backups {
             let is_replicated = cluster_file.declaration().backend().kind() == BackendKind::Openraft;
             let replica = is_replicated.then(|| keyspace.clone() as Arc<dyn Keyspace>);

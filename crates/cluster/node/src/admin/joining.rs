@@ -1,9 +1,7 @@
 //! Permits to join: requests go to the leader, whichever node is asked.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
-use revoada_mesh::runtime::{Runtime, changed};
+use revoada_mesh::runtime::Runtime;
 use revoada_store::OutcomeUnknown;
 use revoada_store::admin::AdminError;
 use revoada_store::admin::joining::{JoinPermitRequest, PermittedJoin};
@@ -11,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{NodeAdmin, forwarding};
 use crate::driver::RoleDriver;
-use crate::joining::{admit, authors};
+use crate::joining::admit;
 use crate::refusal::LeaderRefusal;
 use crate::request_codes::PERMIT;
 
@@ -44,31 +42,6 @@ pub(super) async fn answer<R: Runtime>(driver: &RoleDriver<R>, body: &Bytes) -> 
 }
 
 impl<R: Runtime> NodeAdmin<R> {
-    /// Revokes the permits whose authors have lost the permission, while this node leads. Returns when consensus stops.
-    pub async fn revoke_lapsed_permits(self: Arc<Self>) {
-        let (driver, mut settled) = (&self.driver, None);
-        let mut applied = driver.consensus.applied();
-        loop {
-            let revision = Some(driver.consensus.read(authors::revision_of_users));
-            if settled != revision {
-                let lapsed = authors::lapsed(driver);
-                if lapsed.is_empty() {
-                    settled = revision;
-                }
-                let leads = driver.consensus.view().leads;
-                for key in lapsed.into_iter().filter(|_| leads) {
-                    // After a failure, the next log entry repeats it.
-                    if admit::revoke(driver, &key.to_string()).await.is_ok() {
-                        tracing::info!(id = %key.short(), "revoked a join token whose author is no administrator");
-                    }
-                }
-            }
-            if !changed::<R, _>(&mut applied).await {
-                return;
-            }
-        }
-    }
-
     pub(super) async fn create_permit(
         &self,
         request: JoinPermitRequest,

@@ -8,10 +8,11 @@ use std::cell::LazyCell;
 use revoada_attest::NodeId;
 use revoada_core::keyspace::space;
 use revoada_core::machine::ReplicatedState;
-use revoada_mesh::runtime::Runtime;
+use revoada_mesh::runtime::{Runtime, changed};
 use revoada_store::access::AccessState;
 use revoada_store::admin::joining::{JoinPermitList, JoinPermitState};
 
+use super::admit;
 use super::message::{JoinRefusal, JoinRefusalKind};
 use crate::driver::RoleDriver;
 
@@ -43,7 +44,7 @@ pub(crate) fn mark_lapsed<R: Runtime>(driver: &RoleDriver<R>, list: &mut JoinPer
 }
 
 /// Returns the keys of the open permits whose authors have lost the permission.
-pub(crate) fn lapsed<R: Runtime>(driver: &RoleDriver<R>) -> Vec<NodeId> {
+fn lapsed<R: Runtime>(driver: &RoleDriver<R>) -> Vec<NodeId> {
     let now_ms = (driver.clock_ms)();
     let mut open: Vec<(NodeId, Option<String>)> = driver.consensus.read(|state| {
         let single = state.roles().permits.iter().filter(|permit| permit.is_open_at(now_ms));
@@ -59,7 +60,32 @@ pub(crate) fn lapsed<R: Runtime>(driver: &RoleDriver<R>) -> Vec<NodeId> {
 }
 
 /// Returns a number that rises whenever an author may have lost the permission.
-pub(crate) fn revision_of_users(state: &ReplicatedState) -> u64 {
-    let changed = |key: &[u8]| state.keyspace().get(key).map_or(0, |version| version.mod_revision);
-    changed(space::ACCESS_GENERATION).max(changed(space::API_TOKEN))
+fn revision_of_users(state: &ReplicatedState) -> u64 {
+    let revision = |key: &[u8]| state.keyspace().get(key).map_or(0, |version| version.mod_revision);
+    revision(space::ACCESS_GENERATION).max(revision(space::API_TOKEN))
+}
+
+/// Revokes the permits whose authors have lost the permission, while this node leads. Returns when consensus stops.
+pub(crate) async fn revoke_lapsed<R: Runtime>(driver: RoleDriver<R>) {
+    let (mut applied, mut settled) = (driver.consensus.applied(), None);
+    loop {
+        let revision = Some(driver.consensus.read(revision_of_users));
+        if settled != revision {
+            let keys = lapsed(&driver);
+            let leads = driver.consensus.view().leads;
+            if keys.is_empty() {
+                settled = revision;
+            } else if leads {
+                for key in keys {
+                    // After a failure, the next log entry repeats it.
+                    if admit::revoke(&driver, &key.to_string()).await.is_ok() {
+                        tracing::info!(id = %key.short(), "revoked a join token whose author is no administrator");
+                    }
+                }
+            }
+        }
+        if !changed::<R, _>(&mut applied).await {
+            return;
+        }
+    }
 }

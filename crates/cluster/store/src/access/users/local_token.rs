@@ -56,7 +56,8 @@ impl AccessControl {
             None => self.writes_of_local_token(state, user, &salt).map(planned),
         };
         self.change(caller, &plan).await?;
-        let token = self.young_token(&*self.newest().await?, user);
+        let state = self.newest().await?;
+        let token = self.young_token(&state, user);
         token.ok_or_else(|| StoreError::unavailable("the new token was revoked at once; try again"))
     }
 
