@@ -154,9 +154,15 @@ async fn a_join_token_ends_for_good_when_its_author_loses_the_permission() {
     let mut command = Command::new(program());
     command.args(["join-token", "create"]).env("NO_PROXY", "*");
     command.arg(format!("--endpoint=https://{}", first.http));
-    let created = command.arg("--token").arg(file).arg("--ca").arg(ca).output().unwrap();
-    assert!(created.status.success(), "{created:?}");
-    let of_bob = String::from_utf8(created.stdout).unwrap();
+    command.arg("--token").arg(file).arg("--ca").arg(ca);
+    let of_bob = until("the node serves the cluster's certificate", PATIENCE, async || {
+        let created = command.output().unwrap();
+        match created.status.success() {
+            true => Ok(String::from_utf8(created.stdout).unwrap()),
+            false => Err(format!("{created:?}")),
+        }
+    })
+    .await;
     first.token(&[]);
 
     first.does(&["user", "remove", "bob", "--role", "admin"], "");
