@@ -13,6 +13,7 @@ pub mod config;
 #[cfg(feature = "content")]
 mod content;
 pub mod engine_files;
+mod etcd_port;
 mod faces;
 mod floating_address;
 mod folder_entries;

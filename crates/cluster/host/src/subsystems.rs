@@ -13,6 +13,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::boot::BootError;
+use crate::etcd_port::EtcdPortGuard;
 use crate::host_context::HostContext;
 use crate::https::{HttpsSubsystem, KubernetesGateway};
 use crate::outdated_unit::OutdatedUnit;
@@ -24,6 +25,7 @@ pub(crate) struct StartedSubsystems {
     /// The resources, as the APIs use them.
     pub versions: Arc<dyn ResourceVersions>,
     pub gateway: KubernetesGateway,
+    pub etcd_port: Option<Arc<EtcdPortGuard>>,
 }
 
 /// Starts the subsystems of a trusted node. Each gets what it needs from earlier ones as arguments.
@@ -31,6 +33,7 @@ pub(crate) async fn start(node: &SubsystemContext<'_>, host: &HostContext<'_>) -
     let mut list = NodeSubsystems::default();
     list.add(RpcSubsystem(node.rpc.clone()));
     list.add(audit_pages(node));
+    let etcd_port = list.add_if(EtcdPortGuard::start(node, host.options));
     list.add_if(OutdatedUnit::detect(&host.options.config.name));
     list.add(HttpsSubsystem::new(node, host.certificates.clone()));
     #[cfg(feature = "content")]
@@ -104,6 +107,7 @@ pub(crate) async fn start(node: &SubsystemContext<'_>, host: &HostContext<'_>) -
         list,
         versions,
         gateway,
+        etcd_port,
     })
 }
 

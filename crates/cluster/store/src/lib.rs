@@ -61,8 +61,8 @@ pub use keyspace::{
     SnapshotExtras, SnapshotSection, TxnOutcome, watch_keys,
 };
 pub use keyspace_backend::{
-    KeyspaceBackend, SnapshotLease, VerifiedSnapshot, WholeSnapshot, describe_contents, read_snapshot,
-    renew_login_secret, verify_snapshot, write_etcd_snapshot, write_first_snapshot, write_snapshot,
+    KeyspaceBackend, SnapshotLease, VerifiedSnapshot, WholeSnapshot, describe_contents, is_etcd_auth_enabled,
+    read_snapshot, renew_login_secret, verify_snapshot, write_etcd_snapshot, write_first_snapshot, write_snapshot,
 };
 pub use kubernetes_config::KubernetesConfig;
 pub use lazy_resource::LazyResource;

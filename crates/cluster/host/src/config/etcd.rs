@@ -19,6 +19,10 @@ pub struct EtcdApiConfig {
     /// Its certificates. Without them it serves plaintext, which is allowed on a loopback address only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<EtcdTls>,
+    /// Serves clients on other machines although neither etcd's users nor `client_ca` identify them. False by default;
+    /// `upgrade finish` closes no port for which it is not set.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub open: Option<bool>,
     /// Size limit for keys, values and history, above which puts are refused; 2 GiB by default. The node that a client
     /// writes to enforces it, so all nodes should have the same value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -58,6 +62,7 @@ impl EtcdApiConfig {
             listen,
             advertise: None,
             tls: None,
+            open: None,
             quota: None,
             auto_compaction: None,
         }

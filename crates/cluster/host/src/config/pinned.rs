@@ -25,6 +25,7 @@ fn the_configuration_of_a_node_is_pinned() {
                 key: "key".into(),
                 client_ca: Some("ca".into()),
             }),
+            open: None,
             quota: Some(Quota::Bytes(8 << 30)),
             auto_compaction: Some(CompactionRule::OlderThan(Duration::from_secs(3_600))),
         }),

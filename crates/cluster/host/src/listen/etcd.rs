@@ -182,8 +182,14 @@ impl EtcdListener {
         })
     }
 
-    /// Serves until `stop`, and counts the bytes of all connections in `traffic`.
-    pub async fn serve(self, service: EtcdRequestHandler, traffic: Arc<TrafficCounters>, stop: CancellationToken) {
+    /// Serves until `stop`, and counts the bytes of all connections in `traffic`. Clients on other machines get `remote`.
+    pub async fn serve(
+        self,
+        service: EtcdRequestHandler,
+        remote: EtcdRequestHandler,
+        traffic: Arc<TrafficCounters>,
+        stop: CancellationToken,
+    ) {
         let acceptor = self.acceptor;
         let serving = EtcdServing {
             service,
@@ -198,7 +204,10 @@ impl EtcdListener {
                     let (stream, client) = accepted;
                     // Answers are small and are waited for.
                     drop(stream.set_nodelay(true));
-                    let (acceptor, serving, stop) = (acceptor.clone(), serving.clone(), stop.clone());
+                    let (acceptor, mut serving, stop) = (acceptor.clone(), serving.clone(), stop.clone());
+                    if !stream.local_addr().is_ok_and(|own| is_same_machine(client, own)) {
+                        serving.service = remote.clone();
+                    }
                     tokio::spawn(async move {
                         let Some(acceptor) = acceptor else {
                             return connection(stream, place, serving, |_| {}, stop).await;
@@ -231,6 +240,12 @@ impl EtcdListener {
             }
         }
     }
+}
+
+/// Returns true if a connection to `own` comes from this machine, whose kernel gives it that address as its source.
+fn is_same_machine(client: SocketAddr, own: SocketAddr) -> bool {
+    let client = client.ip().to_canonical();
+    client.is_loopback() || client == own.ip().to_canonical()
 }
 
 /// Serves a connection whose TLS handshake is complete.
@@ -304,6 +319,14 @@ where
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_client_is_on_this_machine_if_it_has_a_loopback_address_or_that_of_the_listener() {
+        let own = "[::ffff:10.0.0.1]:2379".parse().unwrap();
+        let clients = ["[::ffff:127.0.0.2]:1", "10.0.0.1:1", "10.0.0.2:1"];
+        let found = clients.map(|client| is_same_machine(client.parse().unwrap(), own));
+        assert_eq!(found, [true, true, false]);
+    }
 
     #[test]
     fn each_listener_accepts_only_its_kind_of_request() {

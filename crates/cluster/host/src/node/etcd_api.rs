@@ -8,6 +8,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::opened::OpenedNode;
 use super::working::WorkingNode;
+use crate::etcd_port::EtcdPortGuard;
 use crate::faces::EtcdApiContext;
 use crate::group::{ByName, GroupCounters, NodeRaftGroup};
 use crate::introduction::port::AdmittingMember;
@@ -53,13 +54,20 @@ impl EtcdApi {
         Self { handler, group }
     }
 
-    /// Serves its listeners until `stop`.
-    pub fn run(&self, listeners: Vec<EtcdListener>, tasks: &mut JoinSet<()>, stop: &CancellationToken) {
+    /// Serves its listeners until `stop`. Clients on other machines have to pass the `guard`.
+    pub fn run(
+        &self,
+        listeners: Vec<EtcdListener>,
+        guard: Option<&EtcdPortGuard>,
+        tasks: &mut JoinSet<()>,
+        stop: &CancellationToken,
+    ) {
         tasks.spawn(self.group.clone().count_leaders());
         tasks.spawn(self.group.clone().probe_members());
+        let remote = guard.map_or_else(|| self.handler.clone(), |guard| guard.before(self.handler.clone()));
         for listener in listeners {
             let clients = self.group.counters.clients.clone();
-            tasks.spawn(listener.serve(self.handler.clone(), clients, stop.clone()));
+            tasks.spawn(listener.serve(self.handler.clone(), remote.clone(), clients, stop.clone()));
         }
     }
 }

@@ -89,6 +89,7 @@ impl NodeServices {
             list: subsystems,
             versions,
             gateway,
+            etcd_port,
         } = subsystems::start(&context, &host).await?;
         subsystems.attach_to(&working.member.subsystems);
 
@@ -107,7 +108,7 @@ impl NodeServices {
             tasks.spawn(https.serve(slot.clone(), page.clone(), access, cluster, gateway, listeners.clone()));
         }
         if let Some(etcd) = etcd {
-            etcd.run(bound.etcd, &mut tasks, &listeners);
+            etcd.run(bound.etcd, etcd_port.as_deref(), &mut tasks, &listeners);
             // For operators, who need no etcd user on the control socket.
             routes = routes.nest_service(listen::ETCD_PATH, service_fn(move |call| (etcd.handler)(call)));
         }

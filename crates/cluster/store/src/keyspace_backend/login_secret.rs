@@ -1,7 +1,7 @@
 //! The secret that signs logins of etcd users, in the record of those users.
 //!
 //! Its holder can log in as any user, so no snapshot contains the secret in use, and a restore never takes one from a
-//! file. The record is opaque here except for this field; the etcd API owns the rest.
+//! file. The record is opaque here except for this field and `enabled`; the etcd API owns the rest.
 
 use cbor4ii::core::Value;
 use cbor4ii::core::dec::Decode;
@@ -40,6 +40,12 @@ pub fn renew_login_secret(record: &[u8], secret: &LoginSecret, removal: u64) -> 
     fields.retain(|(name, _)| !is_named(name, REMOVAL));
     fields.push((Value::Text(REMOVAL.to_owned()), Value::Integer(removal.into())));
     written(fields).map(Some)
+}
+
+/// Returns true if the record of etcd users can be read, and enables authentication.
+pub fn is_etcd_auth_enabled(record: &[u8]) -> bool {
+    let enables = |(name, value): &(Value, Value)| is_named(name, "enabled") && matches!(value, Value::Bool(true));
+    fields_of(record).is_ok_and(|fields| fields.iter().any(enables))
 }
 
 fn is_named(name: &Value, wanted: &str) -> bool {

@@ -38,7 +38,7 @@ use crate::resources::{ApplyAction, ApplyResult, StoredResource};
 use crate::version_log::ResourceAuthor;
 use crate::watch::{WatchRequest, WatchStream};
 
-pub use login_secret::renew_login_secret;
+pub use login_secret::{is_etcd_auth_enabled, renew_login_secret};
 pub use snapshot::{
     VerifiedSnapshot, WholeSnapshot, describe_contents, read_snapshot, verify_snapshot, write_etcd_snapshot,
     write_first_snapshot, write_snapshot,
