@@ -130,6 +130,11 @@ impl Client {
         self.json(self.change(Method::POST, path.build())).await
     }
 
+    /// Lists the namespaces of Kubernetes that [`Self::finish_upgrade`] exempts from the Pod Security level `baseline`.
+    pub async fn privileged_namespaces(&self) -> Result<Vec<String>, ClientError> {
+        self.json(self.read("/v1/kubernetes/privileged-namespaces")).await
+    }
+
     /// Lets Kubernetes schedule Pods to a drained node again.
     pub async fn open_for_pods(&self, node: &str) -> Result<(), ClientError> {
         let path = PathBuilder::new(KUBERNETES_NODES_PATH).segment(node).segment("open");

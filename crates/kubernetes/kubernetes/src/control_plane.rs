@@ -22,7 +22,7 @@ use super::files::{self, KubernetesKeyFiles, KubernetesKeyFilesError};
 use super::keys::{KeysError, KubernetesKeys};
 use super::programs::KubernetesBinaries;
 use super::users::webhook::UserWebhook;
-use super::{KubernetesHost, RunningComponents, flags, in_full, issuers};
+use super::{KubernetesHost, RunningComponents, flags, in_full, issuers, pod_security};
 use crate::key_store;
 
 /// Names of the conditions about these files: a problem with them, and a change by somebody else.
@@ -132,6 +132,7 @@ impl KubernetesHost {
         component_files.may_lie = true;
         let mut settings = self.webhook.as_ref().map(UserWebhook::files).unwrap_or_default();
         settings.extend(scheduler_config(self.options()));
+        settings.push(self.admission_file());
         let files = KubernetesKeyFiles::write(&self.folder, keys, &self.place, settings, self.now())?;
         let tls = self.trusting()?;
         self.trust_tokens(Some(files.keys()));
@@ -213,6 +214,7 @@ impl KubernetesHost {
         let is_due = |compared: Instant| compared.elapsed() >= limits::COMPONENT_OUTDATED_POLL;
         if component_files.compared.is_none_or(is_due) {
             component_files.compared = Some(Instant::now());
+            files.update(self.admission_file())?;
             if let Some(path) = files.repair(&self.place, self.now())? {
                 let why = format!(
                     "{} was changed by somebody else, and this node has restored it: Kubernetes trusts only the \
@@ -253,7 +255,13 @@ impl KubernetesHost {
                 )
             }
         };
-        let declared = flags::declared(&self.cluster_file.declaration().face().spec, name);
+        let mut declared = flags::declared(&self.cluster_file.declaration().face().spec, name);
+        if name == KUBE_APISERVER && self.has_admission_file() {
+            // It includes a declared file, and the last flag counts.
+            let file = format!("{}/{}", flags::KEYS, pod_security::FILE);
+            declared.arguments.push(format!("--{}={file}", pod_security::FLAG));
+            declared.reads.push(self.folder.join(file));
+        }
         let own = ["ca.crt", "accounts.pub", "accounts.key"].map(|file| self.folder.join(flags::KEYS).join(file));
         let programs = self.programs.clone();
         ComponentLaunch {

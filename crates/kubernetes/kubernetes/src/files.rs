@@ -156,6 +156,19 @@ impl KubernetesKeyFiles {
         Ok(other)
     }
 
+    /// Writes one of the files of settings again, if its text has changed.
+    pub fn update(&mut self, file: SettingsFile) -> Result<(), KubernetesKeyFilesError> {
+        let index = self
+            .settings
+            .iter()
+            .position(|old| old.name == file.name && old.text != file.text);
+        if let Some(index) = index {
+            self.put(file.name, &file.text)?;
+            self.settings[index] = file;
+        }
+        Ok(())
+    }
+
     /// Replaces the keys. Components reload some of the files by themselves, and read the others when they restart.
     pub fn change(&mut self, keys: KubernetesKeys, now: SystemTime) -> Result<(), KubernetesKeyFilesError> {
         if self.keys != keys {

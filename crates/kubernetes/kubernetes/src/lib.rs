@@ -55,6 +55,7 @@ mod nodes;
 mod own_node;
 #[cfg(test)]
 mod pinned_file;
+mod pod_security;
 mod programs;
 mod proxy;
 mod refusal;

@@ -24,7 +24,7 @@ impl KubernetesHost {
         }
     }
 
-    fn data_created_at(&self) -> Option<Revision> {
+    pub(super) fn data_created_at(&self) -> Option<Revision> {
         let key = [space::ETCD, PERMANENT_KEY].concat();
         self.consensus
             .read(|state| state.keyspace().get(&key).map(|version| version.create_revision))

@@ -17,13 +17,17 @@ use super::api::KubernetesClientError;
 use super::keys::{CertificateSubject, KeysError};
 use super::kubeconfig::{self, KubeconfigCredentials, KubeconfigMade};
 use super::refusal::{refuse_validity, refused};
-use super::{KubernetesHost, certs, nodes};
+use super::{KubernetesHost, certs, nodes, pod_security};
 use crate::key_store;
 
 pub(super) fn routes(host: Arc<KubernetesHost>) -> Router {
     Router::new()
         .route(KUBECONFIG_PATH, get(kubeconfig))
         .route(&format!("{KUBERNETES_NODES_PATH}/{{node}}/open"), post(open))
+        .route(
+            "/v1/kubernetes/privileged-namespaces",
+            get(pod_security::list_privileged),
+        )
         .merge(certs::routes())
         .with_state(host)
 }

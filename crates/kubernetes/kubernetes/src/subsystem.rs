@@ -9,6 +9,8 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, ready};
 use revoada_attest::{NodeId, NodeKey};
+use revoada_core::FeatureLevel;
+use revoada_core::error::ErrorKind;
 use revoada_mesh::consensus::{Consensus, ProposeError};
 use revoada_node::subsystem::{ComponentApi, LeaderRefusal, Subsystem, SubsystemRequest};
 use revoada_store::HealthCheck;
@@ -17,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::controllers::KubernetesControllers;
 use super::health::KubernetesApiHealth;
-use super::{Kubernetes, forwarding};
+use super::{Kubernetes, forwarding, pod_security};
 use crate::key_store::{self, BootstrapCredentialsCache};
 
 /// Kubernetes, as a member of the cluster sees it.
@@ -110,6 +112,16 @@ impl Subsystem for KubernetesSubsystem {
             remaining: 1,
         };
         Ok(left.pods.into_iter().map(blocker).collect())
+    }
+
+    async fn prepare_level(&self, level: FeatureLevel) -> Result<(), LeaderRefusal> {
+        let Some(running) = self.running.as_ref().filter(|_| level >= pod_security::ENFORCED_FROM) else {
+            return Ok(());
+        };
+        running.host.label_privileged_namespaces().await.map_err(|error| {
+            let why = format!("cannot label the namespaces whose Pods need more than the level baseline: {error}");
+            LeaderRefusal::new(ErrorKind::Unavailable, why)
+        })
     }
 
     fn lost(&self) -> Option<&'static str> {

@@ -125,6 +125,16 @@ async fn follow(
     }
 }
 
+/// Reads the collection at `path` once, and keeps what `trim` returns of each object.
+pub(super) async fn list(
+    api: &KubernetesClient,
+    path: &str,
+    trim: fn(Value) -> Value,
+) -> Result<Objects, KubernetesClientError> {
+    let read_page = |query| async move { api.get(&format!("{path}?{query}")).await };
+    Ok(list_in_pages(read_page, trim).await?.objects)
+}
+
 /// A whole collection, and the resource version at which a watch continues.
 struct ListedObjects {
     objects: Objects,

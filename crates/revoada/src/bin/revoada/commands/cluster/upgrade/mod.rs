@@ -1,6 +1,7 @@
 //! `upgrade`: what an upgrade needs before, while and after the nodes get another version.
 
 mod check;
+mod privileged_namespaces;
 mod progress;
 mod rollout;
 mod status;
@@ -121,6 +122,7 @@ pub async fn run(context: &CommandContext, arguments: &UpgradeArguments) -> Comm
     let upgrade = status.cluster.upgrade.as_ref();
     if upgrade.is_some_and(|upgrade| upgrade.waits_for.is_empty()) {
         Box::pin(crate::commands::apps::job::untrusted::before_finish(context)).await?;
+        Box::pin(privileged_namespaces::list(context)).await?;
         Box::pin(large_paths.before_finish(context)).await?;
         context.confirm(&consequences(&status), yes).await?;
     }
