@@ -81,6 +81,13 @@ impl KubernetesApi for LeaderClient {
         self.0.patch(path, change).await.map_err(KubernetesWriteFailed)
     }
 
+    async fn restrict_services(&self, name: &str, rules: &Value) -> Result<(), KubernetesWriteFailed> {
+        self.0
+            .restrict_services(name, rules)
+            .await
+            .map_err(KubernetesWriteFailed)
+    }
+
     async fn warn(&self, object: &Value, reason: &str, message: &str) {
         self.0.warn(object, reason, message).await;
     }

@@ -11,7 +11,7 @@ use serde_json::Value;
 use super::api::KubernetesClient;
 use super::events::{EventRecorder, EventType};
 use super::watched::WatchedObjects;
-use super::{KubernetesHost, leading};
+use super::{KubernetesHost, editor_policies, leading};
 
 /// The ports of components that no node's configuration changes: the webhook for fenced Pods, the metrics of CoreDNS,
 /// the health of the kubelet, the metrics of kube-proxy, the kubelet's API, and the health of CoreDNS and of kube-proxy.
@@ -69,6 +69,12 @@ impl ControllerClient {
     /// Applies a merge patch (RFC 7396).
     pub async fn patch(&self, path: &str, change: &Value) -> Result<(), Box<dyn Error + Send + Sync>> {
         Ok(self.api.patch(path, change).await.map(drop)?)
+    }
+
+    /// Writes the ValidatingAdmissionPolicy for Services with this name. `rules` has its `variables` and `validations`, which
+    /// may use `variables.isAdmin`.
+    pub async fn restrict_services(&self, name: &str, rules: &Value) -> Result<(), Box<dyn Error + Send + Sync>> {
+        Ok(editor_policies::put(&self.api, name, &["services"], rules).await?)
     }
 
     /// Records a warning as an Event of an object, unless that was done recently.

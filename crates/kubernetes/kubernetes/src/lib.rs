@@ -32,6 +32,7 @@ mod controllers;
 mod cri;
 mod declared_settings;
 mod dns;
+mod editor_policies;
 mod events;
 mod fencing;
 mod files;
@@ -354,6 +355,7 @@ impl Kubernetes {
             beside.spawn(key_store::keep(running.clone()));
             beside.spawn(issuers::remember(running.clone()));
             beside.spawn(network_policies::keep(running.clone()));
+            beside.spawn(editor_policies::keep(running.clone()));
             beside.spawn(user_requests::keep(running.clone()));
             if let Some(managed) = running.managed.clone() {
                 beside.spawn(release::keep(running.clone(), managed));

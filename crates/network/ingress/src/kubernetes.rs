@@ -9,6 +9,7 @@ mod classes;
 mod entrances;
 mod ingresses;
 mod objects;
+mod port_rules;
 mod reactions;
 #[cfg(test)]
 mod tests;
@@ -18,4 +19,5 @@ pub(crate) use entrances::IngressEntrances;
 pub(crate) use ingresses::{KubernetesRoutes, ServedIngress};
 pub use objects::{KubernetesObjectMap, KubernetesTrafficOptions};
 pub(crate) use objects::{KubernetesObjects, ObjectKind};
+pub(crate) use port_rules::port_rules;
 pub(crate) use reactions::{KubernetesReactions, ObjectWarning, StatusChange};

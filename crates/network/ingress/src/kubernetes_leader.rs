@@ -1,6 +1,7 @@
-//! The leader's work for upstream Kubernetes: it follows the objects, commits the routes, and writes statuses and Events.
+//! The leader's work for upstream Kubernetes: it follows the objects, commits the routes, and writes statuses, Events and
+//! the admission policy for ports.
 //!
-//! Those are three loops, so a slow write to an API server delays no route.
+//! Those are separate loops, so a slow write to an API server delays no route.
 
 mod api;
 
@@ -20,10 +21,10 @@ use tokio::time::{Instant, sleep, timeout};
 pub use self::api::{KubernetesApi, KubernetesWriteFailed};
 use crate::kubernetes::{
     IngressEntrances, KubernetesObjects, KubernetesReactions, KubernetesRoutes, KubernetesTrafficOptions, ObjectKind,
-    ObjectWarning, StatusChange,
+    ObjectWarning, StatusChange, port_rules,
 };
 use crate::kubernetes_records::{RouteRecordsError, RouteRecordsWriter};
-use crate::limits::{KUBERNETES_PAUSE, UPKEEP_INTERVAL, WARNING_DELAY};
+use crate::limits::{KUBERNETES_PAUSE, POLICY_REWRITTEN_AFTER, UPKEEP_INTERVAL, WARNING_DELAY};
 use crate::node::IngressNode;
 use crate::settings::IngressSettings;
 use crate::term::{FollowedKubernetes, IngressLeader};
@@ -104,6 +105,7 @@ impl IngressNode {
             () = is_switched => {}
             never = watch_objects(api, &leader, options, is_enabled) => match never {},
             never = self.write_reactions(api, &leader, options) => match never {},
+            never = write_port_rules(api, &leader, options) => match never {},
             Err(error) = self.commit_routes(&leader, options, is_enabled) => {
                 tracing::warn!(error = %ErrorChain(&error), "the work on Ingresses was interrupted, and starts again");
             }
@@ -216,6 +218,27 @@ async fn watch_objects(
         }
     }
     std::future::pending().await
+}
+
+/// Keeps the admission policy for the ports of Services current, once the upgrade is finished.
+async fn write_port_rules(api: &dyn KubernetesApi, leader: &IngressLeader, options: &KubernetesTrafficOptions) -> ! {
+    let (mut followed, mut written, mut written_at) = (leader.followed.subscribe(), Value::Null, Instant::now());
+    let has_balancers = options.serves_load_balancers || options.guards_load_balancers;
+    loop {
+        let objects = newest(&mut followed).await;
+        let is_upgrading = leader.jobs.cluster().states().borrow().is_upgrading();
+        if has_balancers && !is_upgrading {
+            let rules = port_rules(&objects, leader.entrances().as_ref(), options);
+            if rules != written || written_at.elapsed() >= POLICY_REWRITTEN_AFTER {
+                match api.restrict_services("service-ports.revoada.dev", &rules).await {
+                    Ok(()) => (written, written_at) = (rules, Instant::now()),
+                    Err(error) => tracing::debug!(%error, "cannot write the admission policy for ports"),
+                }
+            }
+        }
+        // Each write makes all API servers compile the policy.
+        sleep(UPKEEP_INTERVAL).await;
+    }
 }
 
 /// Returns true if all are written. The next pass decides anew about the others.

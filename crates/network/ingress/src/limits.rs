@@ -32,6 +32,8 @@ pub const SETTINGS_BYTES_MAX: usize = 64 << 10;
 pub const MESSAGE_BYTES_MAX: usize = 64 << 20;
 /// The shortest time between two decisions about the objects of Kubernetes.
 pub const KUBERNETES_PAUSE: Duration = Duration::from_millis(50);
+/// The time after which an unchanged admission policy is written again: an administrator or a restore may have removed it.
+pub const POLICY_REWRITTEN_AFTER: Duration = Duration::from_secs(30);
 /// The time for which a problem of an Ingress or a Service has to last before it becomes an Event.
 pub const WARNING_DELAY: Duration = Duration::from_secs(3);
 /// The most Pods behind one Ingress of Kubernetes. Its backends have equal shares of them.

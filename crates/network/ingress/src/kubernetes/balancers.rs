@@ -19,11 +19,11 @@ use super::objects::{
 use crate::status::{RouteProblem, RouteStatus};
 
 /// The `loadBalancerClass` by which a Service asks for us where another controller is the default.
-const OWN_CLASS: &str = "revoada.dev/load-balancer";
+pub(super) const OWN_CLASS: &str = "revoada.dev/load-balancer";
 /// The label of a Node that should get no traffic from load balancers.
 const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 /// The first port that every user of a machine may listen on.
-const UNPRIVILEGED_PORT_MIN: u16 = 1_024;
+pub(super) const UNPRIVILEGED_PORT_MIN: u16 = 1_024;
 
 /// A port of a Service.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

@@ -27,6 +27,10 @@ pub trait KubernetesApi: Send + Sync {
     /// Applies a merge patch (RFC 7396).
     async fn patch(&self, path: &str, change: &Value) -> Result<(), KubernetesWriteFailed>;
 
+    /// Writes the ValidatingAdmissionPolicy for Services with this name. `rules` has its `variables` and `validations`, in
+    /// which `variables.isAdmin` is true for an administrator.
+    async fn restrict_services(&self, name: &str, rules: &Value) -> Result<(), KubernetesWriteFailed>;
+
     /// Records a warning as an Event of an object. Repeating the call is cheap, and makes no second Event.
     async fn warn(&self, object: &Value, reason: &str, message: &str);
 }
