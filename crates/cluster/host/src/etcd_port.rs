@@ -79,8 +79,7 @@ struct LeaderAnswer {
     is_closed: Option<bool>,
 }
 
-/// The guard of a node's etcd port. Cloning it is cheap.
-#[derive(Clone)]
+/// The guard of a node's etcd port.
 pub(crate) struct EtcdPortGuard(Arc<SharedGuard>);
 
 struct SharedGuard {

@@ -2,6 +2,7 @@
 
 pub mod backup;
 mod clients;
+mod closed_port;
 mod ctl;
 mod durability;
 mod etcdctl;

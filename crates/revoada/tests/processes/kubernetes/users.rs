@@ -217,6 +217,39 @@ async fn is_locked_out(api: &Api, watch: &Watched) {
     .await;
 }
 
+/// Checks that the editor of `load` gets neither a node nor an address, and that an administrator can allow both.
+async fn is_confined(editor: &Api, admin: &Api) {
+    const PODS: &str = "/api/v1/namespaces/load/pods?dryRun=All";
+    const SERVICES: &str = "/api/v1/namespaces/load/services?dryRun=All";
+    let account = json!({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "default"}});
+    admin.create("/api/v1/namespaces/load/serviceaccounts", &account).await;
+    let pod = json!({
+        "apiVersion": "v1", "kind": "Pod", "metadata": {"name": "a"},
+        "spec": {"hostPID": true, "containers": [{"name": "a", "image": "a"}]},
+    });
+    let service = json!({
+        "apiVersion": "v1", "kind": "Service", "metadata": {"name": "a"},
+        "spec": {"externalIPs": ["192.0.2.1"], "ports": [{"port": 80}]},
+    });
+    for (path, object, why) in [
+        (PODS, &pod, "violates PodSecurity"),
+        (SERVICES, &service, "only an administrator"),
+    ] {
+        until("the editor is refused", PATIENCE, async || {
+            match editor.try_create(path, object).await {
+                Err(message) if message.contains(why) => Ok(()),
+                other => Err(format!("{other:?}")),
+            }
+        })
+        .await;
+    }
+    admin.create(SERVICES, &service).await;
+    let label = json!({"metadata": {"labels": {"pod-security.kubernetes.io/enforce": "privileged"}}});
+    editor.change("/api/v1/namespaces/load", &label).await.unwrap_err();
+    admin.change("/api/v1/namespaces/load", &label).await.unwrap();
+    editor.create(PODS, &pod).await;
+}
+
 async fn as_root(node: &NodeProcess, arguments: &[&str]) -> Output {
     let mut command = tokio::process::Command::new(program());
     command.arg("--endpoint").arg(node.config.control_socket());
@@ -273,6 +306,9 @@ async fn kubernetes_answers_users_as_the_native_api_does_until_they_are_removed(
         let answers = answers(leader, [leader, worker][number % 2], &user(number)).await;
         assert_eq!(answers, [expected; 3], "{role} in {namespace:?}");
     }
+
+    let editor = Api::of_kubeconfig(&kubeconfig(leader, "user-5").await);
+    is_confined(&editor, &admin).await;
 
     // Only an administrator gets the kubeconfig of somebody else. Root gets a certificate for itself.
     let for_admin = client(worker, "user-1").user_kubeconfig(&wanted(Some("user-2"))).await;
