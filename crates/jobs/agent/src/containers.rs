@@ -19,12 +19,14 @@ pub(crate) mod interruption;
 pub(crate) mod kept_copies;
 mod leftovers;
 mod listeners;
+mod memory_volumes;
 pub(crate) mod mounts;
 pub(crate) mod options;
 pub(crate) mod own_program;
 pub(crate) mod podman;
 mod ports;
 mod private_images;
+mod protections;
 mod pull_failure;
 pub(crate) mod pulled_images;
 mod pulls;
@@ -307,6 +309,7 @@ impl ContainerDrivers {
         blocking(move || begin_files(&own_engine, &own_task).map_err(unwritable)).await?;
         place.take_turn().await;
         let image = self.image_of(&engine, task, place, progress).await?;
+        protections::check_user(task, &image.user)?;
         let kept = mounts::kept_folders(task, &image.data_folders).map_err(invalid)?;
         if !kept.is_empty() {
             progress(format!(

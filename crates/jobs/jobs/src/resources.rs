@@ -236,6 +236,14 @@ impl RunningBackend {
         });
         let (job, secrets) = admitted.await.map_err(refused)?;
         self.require_images(reference, &job).await?;
+        // The leader's refusal would come after the resource is stored.
+        if let Some(protection) = job.protection_after_upgrade()
+            && self.settings.consensus.feature_level() < FeatureLevel::NEWEST
+        {
+            return Err(StoreError::invalid(format!(
+                "{reference} cannot run here yet: {protection} works after `revoada upgrade finish`"
+            )));
+        }
         let options = host_options(&job);
         let matters = !options.is_empty() || !secrets.is_empty();
         let has_host_access = matters

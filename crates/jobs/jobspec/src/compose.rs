@@ -16,6 +16,7 @@ mod extension;
 mod fields;
 mod files;
 mod folders;
+mod image_settings;
 mod limits;
 mod load;
 mod merge;

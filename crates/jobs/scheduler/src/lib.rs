@@ -26,6 +26,7 @@ mod network;
 mod nodes;
 mod placement;
 mod pods;
+mod protections;
 mod recorded_image;
 mod records;
 pub mod rollout_rules;
@@ -46,8 +47,8 @@ pub use id::*;
 pub use ingress::*;
 pub use machine_check::*;
 pub use meta::{
-    GroupFields, JobFields, JobOrigin, Meta, MetaEntry, MetaFields, RecordedImage, RestartedExits, StartCondition,
-    StartDependency, TaskFields,
+    GroupFields, JobFields, JobOrigin, MemoryVolume, Meta, MetaEntry, MetaFields, RecordedImage, RestartedExits,
+    StartCondition, StartDependency, TaskFields,
 };
 pub use mirrors::capacity::VolumeFootprint;
 pub use mirrors::options::*;

@@ -424,6 +424,11 @@ pub(super) fn add_flags(
         }
     }
     for (index, mut mount) in mounts.into_iter().enumerate() {
+        if let MountSource::Relative(path) = &mount.source
+            && let Some(options) = super::memory_volumes::provide(task, path)?
+        {
+            (mount.source, mount.options) = (MountSource::Memory, options);
+        }
         if is_podman && mount.source == MountSource::Memory {
             adapt_tmpfs(
                 &mut mount,

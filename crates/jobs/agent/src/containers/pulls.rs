@@ -137,6 +137,9 @@ impl ImagePulls {
         if let Some(file) = archive {
             return Box::pin(pull.load(&file, limit)).await;
         }
+        if task.spec.meta.never_pulls {
+            return present.ok_or_else(|| super::protections::absent_image(&name));
+        }
         before_pull();
         if present.is_none() {
             progress("Downloading image".to_owned());

@@ -171,9 +171,14 @@ fn add_image(service: &ComposeSection<'_>, config: &mut Map<String, Value>) {
     service.ignore("build", ": nodes pull the image, and only `revoada deploy` builds it");
     config.insert("image".into(), image.required().map(literal).into());
     match service.get("pull_policy").text() {
-        None | Some("missing" | "if_not_present") => {}
+        None | Some("missing" | "if_not_present" | "never" | "build") => {}
         Some("always") => drop(config.insert("force_pull".into(), true.into())),
-        Some(_) => service.ignore("pull_policy", ": a node pulls an image that it lacks"),
+        Some(policy) if matches!(policy, "" | "daily" | "weekly" | "refresh") || policy.starts_with("every_") => {
+            service.ignore("pull_policy", ": a node pulls an image that it lacks");
+        }
+        Some(_) => service
+            .get("pull_policy")
+            .refuse("must be always, missing, never or build"),
     }
 }
 

@@ -95,6 +95,7 @@ pub fn translate(
         let mut ports = container::published_ports(section, input.cluster);
         let ingress = super::routes::take(section, input.cluster, &mut ports);
         let mut task = container::task(input, variables, section, &group_name, &ports);
+        super::image_settings::add(section, &mut task);
         if let Some(items) = mounts.add_to(&mut task) {
             if path.len() > VARIABLE_PATH_BYTES_MAX {
                 let names_max = VARIABLE_PATH_BYTES_MAX - secrets_path("", "").len();

@@ -1,6 +1,7 @@
 //! A container of a Pod as a task: its command, resources, security options and ports.
 
 use revoada_core::quantity;
+use revoada_scheduler::MetaEntry;
 use serde_json::{Value, json};
 
 use super::environment::{PodEnvironment, SplitEnvironment, literal};
@@ -53,9 +54,11 @@ impl PodReader<'_> {
             "healthchecks": [{"disable": true}],
         });
         let policy = text(&container["imagePullPolicy"]);
-        if !matches!(policy, "" | "Always" | "IfNotPresent") {
-            let why = format!("has imagePullPolicy {policy}, which has no effect: a node pulls an image that it lacks");
-            self.warn(path, &why);
+        if !matches!(policy, "" | "Always" | "IfNotPresent" | "Never") {
+            self.refuse(
+                path,
+                format_args!("has imagePullPolicy {policy:?}; write Always, IfNotPresent or Never"),
+            );
         }
         self.add_namespaces(&mut config);
         let user = self.add_security(
@@ -79,13 +82,27 @@ impl PodReader<'_> {
         } else {
             format!("{:.30}-{name}", self.name)
         };
-        json!({
+        let own = &container["securityContext"]["runAsNonRoot"];
+        let is_non_root = own
+            .as_bool()
+            .unwrap_or(self.pod["securityContext"]["runAsNonRoot"] == true);
+        // Only the node knows the image's user.
+        let checks_image_user = is_non_root && user.is_empty();
+        let mut task = json!({
             "Name": name, "Driver": "docker", "User": user, "Config": config, "Env": env, "Templates": mounts.templates,
             "Resources": self.resources(&container["resources"], &format!("{path}.resources")),
             "Services": self.services(container, path, &service, &environment),
             "KillTimeout": seconds_ns(&self.pod["terminationGracePeriodSeconds"], 30),
             "KillSignal": container["lifecycle"]["stopSignal"],
-        })
+        });
+        if checks_image_user {
+            MetaEntry::NonRoot.write_to(&mut task);
+        }
+        if policy == "Never" {
+            MetaEntry::NeverPulls.write_to(&mut task);
+        }
+        MetaEntry::MemoryVolumes(&mounts.in_memory).write_to(&mut task);
+        task
     }
 
     fn add_namespaces(&mut self, config: &mut Value) {
@@ -144,14 +161,8 @@ impl PodReader<'_> {
             ),
         }
         let user = either("runAsUser").as_u64();
-        match user {
-            Some(0) if either("runAsNonRoot") == true => {
-                self.refuse(path, format_args!("has runAsNonRoot and runAsUser 0"))
-            }
-            None if either("runAsNonRoot") == true => {
-                self.warn(path, "has runAsNonRoot, which has no effect without runAsUser")
-            }
-            _ => {}
+        if user == Some(0) && either("runAsNonRoot") == true {
+            self.refuse(path, format_args!("has runAsNonRoot and runAsUser 0"));
         }
         match (user, either("runAsGroup").as_u64()) {
             (Some(user), Some(group)) => format!("{user}:{group}"),

@@ -1,5 +1,6 @@
 mod batch;
 mod features;
+mod protections;
 
 use revoada_scheduler::JobDocument;
 
@@ -143,7 +144,6 @@ fn a_changed_annotation_of_a_template_changes_its_group() {
 #[test]
 fn a_field_that_would_not_do_what_it_says_gets_a_warning() {
     for (of_container, warning) in [
-        ("imagePullPolicy: always", "imagePullPolicy always"),
         (
             "livenessProbe: {httpGet: {port: 80, scheme: https}}",
             "scheme has no effect",

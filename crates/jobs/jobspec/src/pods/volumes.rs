@@ -1,11 +1,13 @@
 //! The volumes of a Pod, as mounts and templates of each container that uses them.
 
+use revoada_core::quantity;
+use revoada_scheduler::MemoryVolume;
 use serde_json::{Value, json};
 
 use super::environment::PodTextPart;
 use super::mirrors::is_mirrored;
 use super::reader::{PodDataSource, PodReader, is_label};
-use crate::admission::{items, text};
+use crate::admission::{is_zero, items, text};
 
 /// The most volumes of a Pod, and the most mounts of a container.
 const VOLUMES_MAX: usize = 128;
@@ -18,6 +20,8 @@ pub(super) struct PodMounts {
     /// `mount` blocks.
     pub blocks: Vec<Value>,
     pub templates: Vec<Value>,
+    /// The volumes among `volumes` that are in memory.
+    pub in_memory: Vec<MemoryVolume>,
 }
 
 /// Returns true for a path that the driver reads as it is written, and that has no `..`.
@@ -51,8 +55,17 @@ impl<'a> PodReader<'a> {
                 .map_or(0, |fields| fields.values().filter(|field| field.is_object()).count());
             self.found
                 .require(sources <= 1, format_args!("{path} has more than one source"));
+            let medium = &volume["emptyDir"]["medium"];
+            self.found.require(
+                is_zero(medium) || medium == "Memory",
+                format_args!("{path}.emptyDir.medium {medium} is not supported by revoada; write Memory, or remove it"),
+            );
+            let of_empty_dir = match medium == "Memory" {
+                true => "medium:text sizeLimit:text",
+                false => "medium:text ~sizeLimit",
+            };
             for (kind, known) in [
-                ("emptyDir", "~medium ~sizeLimit"),
+                ("emptyDir", of_empty_dir),
                 ("hostPath", "path:text type:text"),
                 ("configMap", "name:text items:list defaultMode:number optional:flag"),
                 ("secret", "secretName:text items:list defaultMode:number optional:flag"),
@@ -168,6 +181,16 @@ impl<'a> PodReader<'a> {
                 mount,
             )?);
             return Ok(());
+        }
+        if volume["emptyDir"]["medium"] == "Memory" && !mounts.in_memory.iter().any(|known| known.name == name) {
+            let size_bytes = match &volume["emptyDir"]["sizeLimit"] {
+                Value::Null => 0,
+                limit => {
+                    quantity::whole(limit).ok_or("has an emptyDir whose sizeLimit is not a quantity such as 64Mi")?
+                }
+            };
+            let name = name.to_owned();
+            mounts.in_memory.push(MemoryVolume { name, size_bytes });
         }
         let folder = match (&volume["configMap"], &volume["secret"]) {
             // No container sees the allocation's folder itself, so none can swap this one for a link.

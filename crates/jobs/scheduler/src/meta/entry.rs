@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
+use super::containers::MemoryVolume;
 use super::key;
 use super::values::{DISCARD, RecordedImage, RestartedExits, StartDependency, TRUE};
 use crate::{BackupMethod, MirrorOptions};
@@ -39,6 +40,12 @@ pub enum MetaEntry<'a> {
     Backup(&'a BackupMethod),
     /// The targets of the task's mounts that backups leave out. They have no commas.
     BackupSkips(&'a [&'a str]),
+    /// The task's container must not run as root.
+    NonRoot,
+    /// The task's image is never pulled.
+    NeverPulls,
+    /// The task's volumes that are in memory.
+    MemoryVolumes(&'a [MemoryVolume]),
     /// The build of the task's image.
     Image(&'a RecordedImage),
 }
@@ -75,6 +82,9 @@ impl MetaEntry<'_> {
                 key::BACKUP_SKIP,
                 joined(targets.iter().map(|one| (*one).to_owned()), ",")?,
             ),
+            Self::NonRoot => (key::NON_ROOT, TRUE.to_owned()),
+            Self::NeverPulls => (key::NEVER_PULLS, TRUE.to_owned()),
+            Self::MemoryVolumes(all) => (key::MEMORY_VOLUMES, joined(all.iter().map(MemoryVolume::text), ",")?),
             Self::Image(image) => (key::IMAGE, image.as_str().to_owned()),
         })
     }

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
+use super::containers::MemoryVolume;
 use super::key;
 use super::values::{self, DISCARD, JobOrigin, RecordedImage, RestartedExits, StartDependency, TRUE};
 use crate::{BackupMethod, InvalidMirrorOptions, MirrorOptions};
@@ -106,6 +107,12 @@ pub struct TaskFields {
     pub depends_on: Vec<StartDependency>,
     /// Its own rule for restarts.
     pub restart: Option<RestartedExits>,
+    /// Its container must not run as root.
+    pub is_non_root: bool,
+    /// Its image is never pulled.
+    pub never_pulls: bool,
+    /// Its volumes that are in memory.
+    pub memory_volumes: Vec<MemoryVolume>,
     /// The build of its image.
     pub image: Option<RecordedImage>,
     /// Its own method for backups.
@@ -119,6 +126,9 @@ impl MetaFields for TaskFields {
         Self {
             depends_on: values::list(value_of(key::DEPENDS_ON), StartDependency::read),
             restart: value_of(key::RESTART).map(RestartedExits::read),
+            is_non_root: value_of(key::NON_ROOT) == Some(TRUE),
+            never_pulls: value_of(key::NEVER_PULLS) == Some(TRUE),
+            memory_volumes: values::list(value_of(key::MEMORY_VOLUMES), MemoryVolume::read),
             image: value_of(key::IMAGE).map(|text| RecordedImage(text.to_owned())),
             backup_skips: values::list(value_of(key::BACKUP_SKIP), str::to_owned),
             backup: values::backup(value_of(key::BACKUP), value_of(key::BACKUP_DUMP)),

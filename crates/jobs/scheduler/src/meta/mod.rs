@@ -3,6 +3,7 @@
 //! Only this module knows the keys and the syntax of their values. [`Meta`] parses them when a job is decoded, and
 //! [`MetaEntry`] writes them. The entries are never rewritten from their fields, so they stay as their author spelled them.
 
+mod containers;
 mod entry;
 mod fields;
 mod values;
@@ -15,6 +16,7 @@ use std::ops::Deref;
 
 use serde::{Deserialize, Deserializer};
 
+pub use self::containers::MemoryVolume;
 pub use self::entry::MetaEntry;
 pub use self::fields::{GroupFields, JobFields, MetaFields, TaskFields};
 pub use self::values::{JobOrigin, RecordedImage, RestartedExits, StartCondition, StartDependency};
@@ -33,7 +35,10 @@ mod key {
     pub const GLOBAL: &str = "revoada.global";
     pub const IMAGE: &str = "revoada.image";
     pub const IMAGE_VOLUMES: &str = "revoada.image-volumes";
+    pub const MEMORY_VOLUMES: &str = "revoada.memory-volumes";
     pub const MIRRORS: &str = "revoada.mirrors";
+    pub const NEVER_PULLS: &str = "revoada.never-pull";
+    pub const NON_ROOT: &str = "revoada.non-root";
     pub const PARALLELISM: &str = "revoada.parallelism";
     pub const REPLACES_LAUNCHES: &str = "revoada.replaces-launches";
     pub const RESTART: &str = "revoada.restart";
@@ -78,9 +83,14 @@ impl Meta<GroupFields> {
 }
 
 impl Meta<TaskFields> {
-    /// Returns the entries that the task gets as variables: all but the record of its image.
+    /// Returns the entries that the task gets as variables: those of its container, except the record of its image.
     pub fn for_environment(&self) -> impl Iterator<Item = (&String, &String)> {
-        without(&self.entries, key::IMAGE)
+        self.of_container().filter(|(name, _)| name.as_str() != key::IMAGE)
+    }
+
+    /// Returns the entries whose change needs a new container. A running one follows the others.
+    pub(crate) fn of_container(&self) -> impl Iterator<Item = (&String, &String)> {
+        without(&self.entries, key::NEVER_PULLS)
     }
 }
 

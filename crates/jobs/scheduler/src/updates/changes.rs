@@ -29,7 +29,7 @@ fn runs_the_same(before: &TaskSpec, after: &TaskSpec) -> bool {
         && before.user == after.user
         && before.config == after.config
         && before.env == after.env
-        && before.meta == after.meta
+        && before.meta.of_container().eq(after.meta.of_container())
         && before.affinities == after.affinities
         && before.resources == after.resources
         && before.lifecycle == after.lifecycle
