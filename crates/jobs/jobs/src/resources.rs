@@ -324,6 +324,12 @@ impl StoreBackend for RunningBackend {
     async fn apply(&self, request: ApplyRequest) -> Result<Vec<ApplyResult>, StoreError> {
         self.service.check_resources(&request.resources)?;
         for resource in &request.resources {
+            if let Some(reason) = revoada_jobspec::unmet_protection(&resource.content) {
+                return Err(StoreError::invalid(format!(
+                    "{} is refused: {reason}",
+                    resource.reference
+                )));
+            }
             self.service.check_claim(&resource.reference, &resource.content).await?;
         }
         let ingresses = request.resources.iter().enumerate();

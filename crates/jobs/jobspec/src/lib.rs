@@ -23,5 +23,7 @@ pub use job_file::{JobFileFolders, JobFileVariables, VariableFile, parse_job_fil
 pub use masks::JobMasks;
 pub use periodic::{launch_obstacle, next_launch_ns};
 pub use pods::{DocumentReference, PodJob, ReferencedDocuments, data_source_of_claim, job_of_resource, runs_as_job};
-pub use pods::{TranslatedService, host_options_of_service, is_service, pod_identity, service_of_resource};
+pub use pods::{
+    TranslatedService, host_options_of_service, is_service, pod_identity, service_of_resource, unmet_protection,
+};
 pub use readable_diff::job_differences;

@@ -12,6 +12,7 @@ mod environment;
 mod mirrors;
 mod placement;
 mod probes;
+mod protections;
 mod reader;
 mod service;
 #[cfg(test)]
@@ -29,6 +30,7 @@ use serde_json::{Value, json};
 use crate::InvalidJob;
 use crate::admission::{is_zero, items, text};
 pub use claims::data_source_of_claim;
+pub use protections::unmet_protection;
 use reader::{PodReader, PodTemplate, seconds_ns};
 pub use service::{TranslatedService, host_options_of_service, is_service, pod_identity, service_of_resource};
 

@@ -157,7 +157,11 @@ impl<'a> PodReader<'a> {
                 _ => return Err("has a volume whose claimName is not a DNS name"),
             };
             self.has_data = true;
-            self.add_mirror(&source, template.unwrap_or_else(|| self.claim(&source)));
+            let document = template.unwrap_or_else(|| self.claim(&source));
+            if let Some(reason) = super::protections::unmet_access_mode(document) {
+                self.refuse(field, format_args!("mounts the claim of {name:?}: {reason}"));
+            }
+            self.add_mirror(&source, document);
             is_read_only |= claim["readOnly"] == true;
             if !is_read_only && !self.pod["securityContext"]["fsGroup"].is_null() {
                 self.warn(

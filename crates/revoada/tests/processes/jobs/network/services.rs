@@ -41,11 +41,15 @@ async fn a_service_leads_to_its_pods_and_only_a_node_port_opens_on_the_machine()
         "ports": [{"name": "http", "containerPort": 80}],
         "readinessProbe": {"httpGet": {"port": 81, "path": "/cgi-bin/client"}, "periodSeconds": 1, "timeoutSeconds": 30},
     });
+    let policy = resource("networking.k8s.io/v1", "NetworkPolicy", "closed", &json!({}));
     let resources = [
         resource("v1", "Service", "db", &exposed),
         pod("db", SERVERS, server),
         pod("client", "exec sleep 600", json!({})),
-        resource("networking.k8s.io/v1", "NetworkPolicy", "closed", &json!({})),
+        policy.replace(
+            "\"labels\"",
+            "\"annotations\":{\"revoada.dev/unenforced\":\"true\"},\"labels\"",
+        ),
     ];
     rig.file("first.yaml", &resources.concat());
     assert!(rig.revoada(0, &["apply", "-f", "first.yaml"]).contains("not enforced"));
