@@ -9,6 +9,7 @@ mod defaults;
 mod drivers;
 mod host;
 mod ineffective;
+mod protections;
 mod services;
 mod tasks;
 #[cfg(test)]

@@ -179,6 +179,13 @@ impl PodReader<'_> {
             let PodTemplate { object, path } = PodTemplate::of(resource);
             self.warn_of_others(object, path, "metadata spec");
         }
+        let PodTemplate { object, path } = PodTemplate::of(resource);
+        for name in ["securityContext", "nodeSelector", "nodeName", "affinity"] {
+            self.found.require(
+                is_zero(&object[name]),
+                format_args!("{path}{name} belongs in {path}spec"),
+            );
+        }
         let mut group = self.group();
         let mut job = json!({"ID": self.job_id, "Namespace": resource["metadata"]["namespace"], "Type": "service"});
         match self.is_batch() {

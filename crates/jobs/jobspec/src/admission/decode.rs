@@ -4,6 +4,7 @@ use revoada_core::go_syntax::SECOND_NS;
 use revoada_scheduler::limits::JOB_BYTES_MAX;
 use serde_json::{Map, Value};
 
+use super::protections::{USE_EXCLUSIVE, forbids_second_copy};
 use super::{InvalidJob, JobFindings, is_zero};
 use crate::schema::{BlockSchema, JOB, JobFieldKind};
 
@@ -54,7 +55,11 @@ impl JobDecoder {
         for (key, value) in given {
             let field = schema.iter().find(|field| field.json.eq_ignore_ascii_case(&key));
             let is_servers = || SERVER_FIELDS.split(' ').any(|name| name.eq_ignore_ascii_case(&key));
-            if field.is_none() && !is_zero(&value) && !is_servers() {
+            if field.is_none() && forbids_second_copy(&key, &value) {
+                self.findings.refuse(format_args!(
+                    "{path}.{key} is not supported by revoada; {USE_EXCLUSIVE}"
+                ));
+            } else if field.is_none() && !is_zero(&value) && !is_servers() {
                 self.findings
                     .warn(format_args!("{path}.{key:.64} is unknown, and has no effect"));
             }

@@ -1,12 +1,12 @@
 //! Warns of valid settings that would not do what they say.
 //!
-//! Rejected: refusing them. Earlier versions accepted them, and such jobs must stay updatable.
+//! No data and no isolation depends on them. The settings on which some does are refused in `protections.rs`.
 
 use revoada_scheduler::{JobSpec, TaskGroup, TaskSpec};
 use serde_json::{Map, Value};
 
 use super::drivers::option_blocks;
-use super::{JobFindings, is_zero, items, services, text};
+use super::{JobFindings, is_zero, items, text};
 
 /// The options of containers that no node reads.
 const UNREAD_OPTIONS: [&str; 3] = ["logging", "advertise_ipv6_address", "container_exists_attempts"];
@@ -39,14 +39,6 @@ pub(super) fn check_group(group: &TaskGroup, fields: &Value, job: &JobSpec, foun
             ));
         }
     }
-    let ports =
-        services::networks(group).flat_map(|network| network.reserved_ports.iter().chain(&network.dynamic_ports));
-    for port in ports.filter(|port| !matches!(&*port.host_network, "" | "default" | "loopback" | "all")) {
-        found.warn(format_args!(
-            "Port {:?} is on the node's main address: host_network is \"default\", \"loopback\" or \"all\", not {:?}",
-            port.label, port.host_network
-        ));
-    }
     let of_tasks = items(&fields["Tasks"]).iter().map(|task| &task["Resources"]);
     for network in of_tasks.chain([fields]).flat_map(|owner| items(&owner["Networks"])) {
         for key in ["MBits", "Device", "CIDR", "IP"]
@@ -72,13 +64,11 @@ pub(super) fn check_group(group: &TaskGroup, fields: &Value, job: &JobSpec, foun
 fn settings_of_task(task: &TaskSpec, fields: &Value, network: &Value) -> Vec<String> {
     let mut settings = Vec::new();
     let is_set = |option: &&str| task.config.get(*option).is_some_and(|value| !is_zero(value));
-    let asks_for_network = matches!(text(&network["Mode"]), "bridge" | "none")
-        || !is_zero(&network["Hostname"])
-        || !is_zero(&network["DNS"]);
+    let asks_for_network = !is_zero(&network["Hostname"]) || !is_zero(&network["DNS"]);
     if asks_for_network && matches!(&*task.driver, "exec" | "raw_exec") {
         let driver = &task.driver;
         settings.push(format!(
-            "{driver} has the node's network; the group's mode, hostname and dns have no effect"
+            "{driver} has the node's network; the group's hostname and dns have no effect"
         ));
     }
     if !is_zero(&fields["Resources"]["Cores"]) {

@@ -113,10 +113,6 @@ fn check_unsupported(task: &TaskSpec, fields: &Value, found: &mut JobFindings) {
             any("Templates", &|template| !template["Wait"].is_null()),
             "a template's wait",
         ),
-        (
-            any("VolumeMounts", &|mount| mount["PropagationMode"] != "private"),
-            "propagation_mode",
-        ),
     ] {
         if is_set {
             found.warn(format_args!("Task {name:?}: {option} has no effect"));

@@ -162,9 +162,8 @@ fn blocks_without_effect_get_a_warning() {
 fn a_setting_that_would_not_do_what_it_says_gets_one_warning() {
     let cases = r#"job {"Constraint": [{"RTarget": "a"}]} => Job.Constraint is unknown
         job {"Meta": {"exclusive": "yes"}} => exclusive = "yes" has no effect
-        group {"Disconnect": {"Replace": false}} => Job.TaskGroups[0].Disconnect is unknown
-        group {"Networks": [{"DynamicPorts": [{"Label": "a", "HostNetwork": "private"}]}]} => not "private"
-        group {"Networks": [{"Mode": "none"}], "Tasks": [{"Name": "t", "Driver": "exec", "Config": {"command": "x"}}]} => node's network
+        group {"Disconnect": {"Replace": true}} => Job.TaskGroups[0].Disconnect is unknown
+        group {"Networks": [{"DNS": {"Servers": ["192.0.2.1"]}}], "Tasks": [{"Name": "t", "Driver": "exec", "Config": {"command": "x"}}]} => node's network
         group {"Services": [{"AddressMode": "alloc"}]} => address_mode
         task {"Services": [{"Meta": {"a": "b"}}]} => meta has no effect
         task {"Services": [{"CheckRestart": {"IgnoreWarnings": true}, "Checks": [{"Type": "script", "Command": "x", "Interval": 1000000000, "Timeout": 1000000000}]}]} => ignore_warnings

@@ -313,6 +313,7 @@ fn check_group(group: &TaskGroup, fields: &Value, job: &JobSpec, found: &mut Job
     for problem in revoada_scheduler::mirror_refusals(job, group) {
         found.refuse(format_args!("{problem}"));
     }
+    super::protections::check_group(group, fields, job, found);
     check_ignored(group, fields, found);
     ineffective::check_group(group, fields, job, found);
     let ports = services::port_labels(group);

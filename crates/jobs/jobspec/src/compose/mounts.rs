@@ -324,7 +324,10 @@ impl<'a> MountEntry<'a> {
         let section = item.section();
         let [bind, volume, tmpfs] = ["bind", "volume", "tmpfs"].map(|key| section.get(key).section());
         section.get("consistency");
-        bind.ignore("recursive", "");
+        let recursive = bind.get("recursive");
+        if !matches!(recursive.text(), None | Some("enabled" | "writable")) {
+            recursive.refuse("is not supported: a mount includes the mounts below it; mount the folders one by one");
+        }
         volume.refuse("subpath", "");
         volume.ignore("labels", "");
         let (kind, target) = (section.get("type").required(), section.get("target").required());

@@ -62,6 +62,7 @@ impl<'a> ProjectNetworks<'a> {
             field.warn("is an ordinary network here; use `network_mode: host` for the machine's");
         }
         let driver = field.child("driver");
+        refuse_isolation(field);
         if !matches!(driver.text(), None | Some("" | "bridge" | "overlay" | "default")) {
             driver.warn("has no effect: the network connects only containers, on all nodes");
         }
@@ -133,5 +134,26 @@ impl<'a> ProjectNetworks<'a> {
         if is_headless || !networks.iter().all(is_default) {
             group["Connectivity"] = json!({"Networks": networks, "Headless": is_headless});
         }
+    }
+}
+
+/// Refuses the drivers, and their options, with which Docker closes a network or its ports.
+fn refuse_isolation(network: &ComposeField<'_>) {
+    let driver = network.child("driver");
+    if matches!(driver.value.as_str(), Some("none" | "null")) {
+        driver.refuse("is not supported: use `network_mode: none`");
+    }
+    let options = network.child("driver_opts");
+    for (key, value) in options.value.as_object().into_iter().flatten() {
+        let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+        let is_off = matches!(&*text.to_lowercase(), "false" | "f" | "0");
+        let remedy = match key.strip_prefix("com.docker.network.bridge.") {
+            Some("enable_icc") if is_off => "give each service a network of its own",
+            Some("enable_ip_masquerade") if is_off => "use `internal: true`",
+            Some("gateway_mode_ipv4") if text == "isolated" => "use `internal: true` alone",
+            Some("host_binding_ipv4") if text != "0.0.0.0" => "write the address in each entry of `ports`",
+            _ => continue,
+        };
+        options.refuse(format!("{key} is not supported: {remedy}"));
     }
 }

@@ -10,8 +10,8 @@ use super::reader::PodReader;
 use crate::admission::text;
 
 const JOB_FIELDS: &str = "template:map completions:number parallelism:number completionMode:text backoffLimit:number \
-    activeDeadlineSeconds:number suspend:flag selector:map manualSelector:flag ~ttlSecondsAfterFinished ~podFailurePolicy \
-    ~successPolicy ~backoffLimitPerIndex ~maxFailedIndexes ~podReplacementPolicy";
+    activeDeadlineSeconds:number suspend:flag selector:map manualSelector:flag ~ttlSecondsAfterFinished !podFailurePolicy \
+    ~successPolicy ~podReplacementPolicy";
 const CRON_JOB_FIELDS: &str = "schedule:text timeZone:text concurrencyPolicy:text suspend:flag jobTemplate:map \
     ~startingDeadlineSeconds ~successfulJobsHistoryLimit ~failedJobsHistoryLimit";
 
@@ -54,11 +54,7 @@ impl<'a> PodReader<'a> {
             _ => (self.job_spec(), "spec"),
         };
         self.fields(spec, path, JOB_FIELDS);
-        self.warn_of_zeros(
-            spec,
-            path,
-            &["ttlSecondsAfterFinished", "backoffLimitPerIndex", "maxFailedIndexes"],
-        );
+        self.warn_of_zeros(spec, path, &["ttlSecondsAfterFinished"]);
         self.found.require(
             matches!(text(&spec["completionMode"]), "" | "NonIndexed" | "Indexed"),
             format_args!("{path}.completionMode must be NonIndexed or Indexed"),

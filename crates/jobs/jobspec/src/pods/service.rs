@@ -176,6 +176,13 @@ fn check_type(spec: &Value, is_headless: bool, found: &mut JobFindings) {
 }
 
 fn warn_of_others(spec: &Value, found: &mut JobFindings) {
+    let has_node_port = items(&spec["ports"]).iter().any(|port| !is_zero(&port["nodePort"]));
+    found.require(
+        !has_node_port || is_zero(&spec["loadBalancerSourceRanges"]),
+        format_args!(
+            "spec.loadBalancerSourceRanges is not supported by revoada: a nodePort is open to all; use a firewall"
+        ),
+    );
     for (field, value) in spec.as_object().into_iter().flatten() {
         let is_default = DEFAULTS.iter().any(|(name, default)| name == field && value == default);
         if !is_default && !is_zero(value) && !TRANSLATED_FIELDS.split(' ').any(|name| name == field) {

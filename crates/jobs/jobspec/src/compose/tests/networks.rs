@@ -76,3 +76,16 @@ fn global_and_replicated_services_are_one_job() {
         "{problems}"
     );
 }
+
+#[test]
+fn an_option_that_would_close_a_network_is_refused() {
+    for option in [
+        "enable_icc: 'false'",
+        "enable_ip_masquerade: false",
+        "host_binding_ipv4: 127.0.0.1",
+    ] {
+        let network = format!("networks: {{n: {{driver_opts: {{com.docker.network.bridge.{option}}}}}}}");
+        let problems = empty().problems(&(service("networks: [n]") + &network));
+        assert!(problems.contains("networks.n.driver_opts: com.docker"), "{problems}");
+    }
+}

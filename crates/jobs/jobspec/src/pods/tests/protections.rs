@@ -51,3 +51,29 @@ fn a_policy_against_pulls_restarts_nothing() {
     assert!(!needs_new_allocations(&before, &after, "p"));
     assert!(refusal(&pod("", "imagePullPolicy: never")).contains("imagePullPolicy"));
 }
+
+#[test]
+fn a_rule_against_repeating_a_job_is_refused() {
+    for (field, value) in [
+        ("podFailurePolicy", json!({"rules": [{"action": "FailJob"}]})),
+        ("backoffLimitPerIndex", json!(0)),
+        ("maxFailedIndexes", json!(0)),
+    ] {
+        let template = json!({"spec": pod("restartPolicy: Never", "")["spec"]});
+        let mut job =
+            json!({"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": "j"}, "spec": {"template": template}});
+        job["spec"][field] = value;
+        assert!(
+            refusal(&job).starts_with(&format!("spec.{field} is not supported")),
+            "{field}"
+        );
+    }
+}
+
+#[test]
+fn a_claim_template_for_one_pod_and_a_misplaced_security_context_are_refused() {
+    assert!(refusal(&yaml(&DATABASE.replace("ReadWriteOnce", "ReadWriteOncePod"))).contains("ReadWriteOncePod"));
+    let mut misplaced = pod("", "");
+    misplaced["securityContext"] = json!({"runAsNonRoot": true});
+    assert_eq!(refusal(&misplaced), "securityContext belongs in spec");
+}
