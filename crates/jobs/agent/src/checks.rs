@@ -20,7 +20,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use revoada_net::backoff::Backoff;
-use revoada_scheduler::{STARTUP_CHECK, ServiceCheck, ServiceInstance};
+use revoada_scheduler::{ImageCheckTiming, STARTUP_CHECK, ServiceCheck, ServiceInstance};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -36,6 +36,8 @@ use crate::task::TaskContext;
 const QUICK_PERIOD: Duration = Duration::from_secs(15);
 /// The pauses between those attempts.
 const QUICK_PAUSES: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
+/// The longest pause between them in the start period of an image's check. It is Docker's default of `start_interval`.
+const START_INTERVAL: Duration = Duration::from_secs(5);
 /// The shortest interval of a check.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// The interval of a check that has none.
@@ -70,6 +72,8 @@ pub(crate) struct CheckResult {
     pub task: String,
     /// It does not decide about a deployment.
     pub is_ignored: bool,
+    /// Its timing, if it is the `HEALTHCHECK` of an image.
+    pub of_image: Option<ImageCheckTiming>,
     /// Its verdict.
     pub status: CheckStatus,
     /// It does not pass, and its task has had the time to start: it has passed before, or [`QUICK_PERIOD`] is over.
@@ -105,6 +109,8 @@ struct ActiveCheck {
     started: Instant,
     /// The first of its failures in a row after the grace period.
     failing_since: Option<Instant>,
+    /// The failures in a row that count against the `retries` of an image's check.
+    failures: u64,
     /// None once it has passed.
     quick_pauses: Option<Backoff>,
 }
@@ -133,6 +139,10 @@ impl ActiveCheck {
 
     /// Takes the outcome of a run, and returns the pause before the next one.
     fn record(&mut self, outcome: ProbeOutcome) -> Duration {
+        let is_tolerated = self.tolerates(outcome.status);
+        if is_tolerated && self.result.status == CheckStatus::Success {
+            return self.interval();
+        }
         self.result.status = outcome.status;
         self.result.output = outcome.output;
         self.result.status_code = outcome.status_code;
@@ -140,9 +150,24 @@ impl ActiveCheck {
         if outcome.status == CheckStatus::Success || self.started.elapsed() > QUICK_PERIOD {
             self.quick_pauses = None;
         }
-        self.result.is_failing = outcome.status != CheckStatus::Success && self.quick_pauses.is_none();
+        self.result.is_failing = outcome.status != CheckStatus::Success && self.quick_pauses.is_none() && !is_tolerated;
         let quick = self.quick_pauses.as_mut().map(Backoff::next_pause);
-        quick.unwrap_or(Duration::MAX).min(self.interval())
+        let starting = (is_tolerated && self.failures == 0).then_some(START_INTERVAL);
+        quick.or(starting).unwrap_or(Duration::MAX).min(self.interval())
+    }
+
+    /// Counts a run of an image's check, and returns true for a failure that its `retries` or its start period allow.
+    fn tolerates(&mut self, status: CheckStatus) -> bool {
+        let Some(timing) = self.result.of_image.filter(|_| status != CheckStatus::Success) else {
+            self.failures = 0;
+            return false;
+        };
+        // The quick attempts do not use up the retries. The first success ends the start period.
+        let start_period = Duration::from_nanos(timing.start_period_ns).max(QUICK_PERIOD);
+        if self.result.status == CheckStatus::Success || self.started.elapsed() > start_period {
+            self.failures += 1;
+        }
+        self.failures < timing.retries && !self.result.is_failing
     }
 
     /// Returns true once the check has failed for as long as `limit` runs take.
@@ -243,6 +268,7 @@ impl CheckBoard {
                     result,
                     started: now,
                     failing_since: None,
+                    failures: 0,
                     quick_pauses: Some(QUICK_PAUSES),
                 };
                 let starts = self.starts.iter().filter(|(name, _)| check.is_about(name));

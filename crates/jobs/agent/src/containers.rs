@@ -14,6 +14,7 @@ mod environment;
 pub(crate) mod files_program;
 pub(crate) mod host_gateway;
 pub(crate) mod identity;
+pub(crate) mod image_checks;
 pub(crate) mod images;
 pub(crate) mod interruption;
 pub(crate) mod kept_copies;
@@ -66,6 +67,7 @@ use crate::driver::{
     AllocationResources, CommandLine, ContainerControl, ForwardedPort, RunningTask, TaskDriver, TaskLaunch,
     TaskProgress, TaskSetupError, TaskUsage, WantedVolume,
 };
+use crate::image_check::ImageCheck;
 use crate::settings::{AgentRole, AgentSettings};
 use crate::start_queue::{StartPlace, StartQueue};
 use crate::task::{AllocationContext, TaskContext};
@@ -310,6 +312,7 @@ impl ContainerDrivers {
         place.take_turn().await;
         let image = self.image_of(&engine, task, place, progress).await?;
         protections::check_user(task, &image.user)?;
+        image_checks::record(task, &image).await?;
         let kept = mounts::kept_folders(task, &image.data_folders).map_err(invalid)?;
         if !kept.is_empty() {
             progress(format!(
@@ -461,6 +464,14 @@ impl TaskDriver for ContainerDrivers {
         }
         let files = task_files(task);
         drop(tokio::task::spawn_blocking(move || mounts::unpin(&files)).await);
+    }
+
+    async fn unrecorded_image_check(&self, task: &TaskContext) -> Option<ImageCheck> {
+        if !image_checks::lacks_record(task).await {
+            return None;
+        }
+        let engine = self.engine().await.ok()?;
+        image_checks::inspect(&engine, task).await
     }
 
     async fn is_alive(&self, task: &RunningTask) -> bool {

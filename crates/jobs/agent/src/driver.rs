@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use crate::confinement::TaskConfinement;
+use crate::image_check::ImageCheck;
 use crate::start_queue::StartPlace;
 use crate::task::{AllocationContext, TaskContext};
 
@@ -163,6 +164,8 @@ pub(crate) struct RunningTask {
     pub driver: Arc<dyn TaskDriver>,
     /// The process that its supervisor started, which leads a session.
     pub pid: u32,
+    /// The `HEALTHCHECK` of its image, if it is a Compose service.
+    pub image_check: Option<ImageCheck>,
 }
 
 /// The place to which the engine forwards a port of the node.
@@ -203,6 +206,11 @@ pub(crate) trait TaskDriver: Send + Sync {
     /// Waits until the task of a launch runs, after its supervisor has started `run`. The caller drops the future when `run`
     /// ends.
     async fn started(&self, _task: &TaskContext, _launch: &TaskLaunch) {}
+
+    /// Looks for the `HEALTHCHECK` of a running task's image, if its start has left no record of that.
+    async fn unrecorded_image_check(&self, _task: &TaskContext) -> Option<ImageCheck> {
+        None
+    }
 
     /// Returns true if a task has not exited, although its supervisor may not know of an exit yet; false if that is unknown.
     async fn is_alive(&self, _task: &RunningTask) -> bool {

@@ -86,6 +86,7 @@ impl SampleTask {
             task: self.task.clone(),
             driver: Arc::new(UnconfinedDriver),
             pid,
+            image_check: None,
         }
     }
 }

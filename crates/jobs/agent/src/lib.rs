@@ -28,6 +28,7 @@ mod fixtures;
 mod folders;
 mod helpers;
 mod hooks;
+mod image_check;
 mod ingress_network;
 mod machine_checks;
 mod machine_routes;

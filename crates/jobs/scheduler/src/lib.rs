@@ -47,8 +47,8 @@ pub use id::*;
 pub use ingress::*;
 pub use machine_check::*;
 pub use meta::{
-    GroupFields, JobFields, JobOrigin, MemoryVolume, Meta, MetaEntry, MetaFields, RecordedImage, RestartedExits,
-    StartCondition, StartDependency, TaskFields,
+    GroupFields, ImageCheckTiming, JobFields, JobOrigin, MemoryVolume, Meta, MetaEntry, MetaFields, RecordedImage,
+    RestartedExits, StartCondition, StartDependency, TaskFields,
 };
 pub use mirrors::capacity::VolumeFootprint;
 pub use mirrors::options::*;

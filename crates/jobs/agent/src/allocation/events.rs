@@ -9,6 +9,7 @@ use revoada_scheduler::{CHECK_FAILED_EVENT, CHECK_ID_DETAIL, CHECK_PASSED_EVENT,
 
 use crate::checks::CheckResult;
 use crate::clock::unix_time_ns;
+use crate::image_check::IMAGE_CHECK_WORDS;
 use crate::supervisor::protocol::TaskExit;
 
 /// The most characters of the output of a check in its event.
@@ -82,6 +83,7 @@ pub(super) fn terminated(exit: &TaskExit) -> TaskEvent {
 /// Returns the words for a check. One without a name of its own is named after its service.
 fn check_name(result: &CheckResult) -> String {
     match result.check.as_str() {
+        _ if result.of_image.is_some() => IMAGE_CHECK_WORDS.to_owned(),
         "healthcheck" => "The health check".to_owned(),
         name if name.starts_with("service: ") => format!("The check of the service {:?}", result.service),
         name => format!("The check {name:?}"),

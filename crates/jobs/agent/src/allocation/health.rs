@@ -16,6 +16,7 @@ use super::lifecycle::{LifecycleRole, is_sidecar};
 use crate::checks::{CheckResult, CheckStatus};
 use crate::clock::unix_time_ns;
 use crate::driver::RunningTask;
+use crate::image_check::{self, IMAGE_CHECK_WORDS};
 
 /// The pause before a driver is asked again about a task that it has not confirmed.
 const CONFIRMATION_PAUSE: Duration = Duration::from_millis(500);
@@ -135,6 +136,8 @@ pub(super) struct HealthWatch {
     working: Option<(u64, Instant)>,
     /// The time since which its tasks run and a check fails.
     failing_since: Option<Instant>,
+    /// The time for which that check may fail, if it is an image's. Only the node knows it.
+    image_patience: Option<Duration>,
     /// The time at which it gives up waiting for a port, and whether other ports listen.
     port_deadline: Option<(Instant, bool)>,
     /// The last time at which its tasks are known to have been alive.
@@ -165,6 +168,9 @@ impl HealthWatch {
         self.working = works.then(|| unbroken.unwrap_or((restarts, now)));
         let is_failing = tasks_work(board) && !works && failed_check(board).is_some();
         self.failing_since = is_failing.then(|| self.failing_since.unwrap_or(now));
+        self.image_patience = failed_check(board)
+            .and_then(|check| check.of_image)
+            .map(image_check::patience);
         let has_lasted = self.healthy_at().is_some_and(|time| self.confirmed >= Some(time));
         let healthy = !board.has_failed() && (has_lasted || board.is_dead());
         if !healthy && !board.has_failed() {
@@ -217,8 +223,9 @@ impl HealthWatch {
         if self.check_fails_at().is_some_and(|time| now >= time) {
             let output = failed_check(board).map_or("", |check| check.output.trim());
             let colon = if output.is_empty() { "" } else { ": " };
-            let patience = duration_text(rule.check_patience?);
-            return Some(format!("The health check has failed for {patience}{colon}{output}"));
+            let patience = duration_text(self.check_patience()?);
+            let subject = self.image_patience.map_or("The health check", |_| IMAGE_CHECK_WORDS);
+            return Some(format!("{subject} has failed for {patience}{colon}{output}"));
         }
         if let Some((deadline, _)) = self.port_deadline {
             return (now >= deadline.min(since + rule.healthy_deadline)).then(|| describe_missing_port(board));
@@ -239,7 +246,12 @@ impl HealthWatch {
     }
 
     fn check_fails_at(&self) -> Option<Instant> {
-        Some(self.failing_since? + self.rule?.0.check_patience?)
+        Some(self.failing_since? + self.check_patience()?)
+    }
+
+    fn check_patience(&self) -> Option<Duration> {
+        let of_group = self.rule?.0.check_patience?;
+        Some(self.image_patience.unwrap_or(of_group))
     }
 
     /// Returns true if the allocation is healthy as soon as [`Self::confirm`] finds its tasks alive.

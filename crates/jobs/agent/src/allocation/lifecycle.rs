@@ -89,7 +89,10 @@ impl AllocationBoard {
         task.meta.depends_on.iter().all(|dependency| {
             let (name, condition) = (dependency.name.as_str(), dependency.condition);
             self.tasks().find(|other| other.spec.name == name).is_none_or(|other| {
-                let checks: usize = other.spec.services.iter().map(|service| service.checks.len()).sum();
+                let declared: usize = other.spec.services.iter().map(|service| service.checks.len()).sum();
+                let running = self.live.get(name).and_then(|live| live.running.as_ref());
+                let may_have_check = running.is_none_or(|running| running.image_check.is_some());
+                let checks = declared + usize::from(other.spec.meta.image_check.is_some() && may_have_check);
                 let results = self.services.results.iter();
                 let passing = results.filter(|result| result.task == name && result.status == CheckStatus::Success);
                 other.stored.has_started && (condition != StartCondition::Healthy || passing.count() >= checks)

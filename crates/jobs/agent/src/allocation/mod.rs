@@ -389,7 +389,9 @@ impl AllocationRunner {
                 !Arc::ptr_eq(old, new)
                     && (old.allocation.canary != new.allocation.canary
                         || old.group.services != new.group.services
-                        || pairs.any(|(old, new)| old.services != new.services))
+                        || pairs.any(|(old, new)| {
+                            old.services != new.services || old.meta.image_check != new.meta.image_check
+                        }))
             };
             tokio::select! {
                 biased;

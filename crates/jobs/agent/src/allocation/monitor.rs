@@ -27,6 +27,7 @@ use super::sleep_until_ms;
 use super::task_runner::{StartFailure, TaskRunner};
 use crate::clock::{boot_time_ms, unix_time_ns};
 use crate::containers::engine::CHANGE_TIME;
+use crate::containers::image_checks;
 use crate::driver::{RunningTask, TaskLaunch};
 use crate::folders::write_failure;
 use crate::supervisor::link::HelperLink;
@@ -384,7 +385,13 @@ impl TaskRunner {
             driver.started(&task, launch).await;
         }
         let pid = run.leader.map_or(0, |leader| leader.pid.unsigned_abs());
-        let running = RunningTask { task, driver, pid };
+        let image_check = image_checks::recorded(&task).await;
+        let running = RunningTask {
+            task,
+            driver,
+            pid,
+            image_check,
+        };
         self.of.change(&mut |board| {
             self.mark_started(board, run.number);
             let live = board.live_mut(&self.name);
@@ -392,8 +399,21 @@ impl TaskRunner {
         });
         tokio::join!(
             Box::pin(self.keep_templates(&running)),
-            Box::pin(self.follow_copies(&running.task))
+            Box::pin(self.follow_copies(&running.task)),
+            Box::pin(self.complete_image_check(&running))
         );
+    }
+
+    /// Adds the check of the image to a container of 0.8.0, for its job's next version. Its adoption does not wait for that.
+    async fn complete_image_check(&self, running: &RunningTask) {
+        let Some(check) = running.driver.unrecorded_image_check(&running.task).await else {
+            return;
+        };
+        self.of.change(&mut |board| {
+            if let Some(running) = &mut board.live_mut(&self.name).running {
+                running.image_check = Some(check.clone());
+            }
+        });
     }
 
     /// Waits until the task has to stop or to restart, takes its services away, waits for the delays, and orders the

@@ -52,7 +52,36 @@ pub(super) fn offered(tasks: &[Arc<TaskContext>], running: &[RunningTask]) -> Ve
             services.push(resolve(spec, position, &context, &task.spec.name, running));
         }
     }
+    // They come last, because the leader reads only the start of the list, for the services that the job declares.
+    services.extend(tasks.iter().filter_map(|task| of_image(task, running)));
     services
+}
+
+/// Returns a service with the `HEALTHCHECK` of a task's image, if the task runs and asks for that.
+fn of_image(task: &TaskContext, running: &[RunningTask]) -> Option<OfferedService> {
+    let name = &task.spec.name;
+    let now = running.iter().find(|now| now.task.spec.name == *name)?;
+    let check = now.image_check.as_ref()?;
+    let timing = check.timing_with(task.spec.meta.image_check?);
+    let spec = ServiceSpec {
+        name: name.clone(),
+        checks: vec![ServiceCheck {
+            name: "healthcheck".to_owned(),
+            kind: "script".to_owned(),
+            interval: timing.interval_ns,
+            timeout: timing.timeout_ns,
+            ..ServiceCheck::default()
+        }],
+        ..ServiceSpec::default()
+    };
+    let mut service = resolve(&spec, task.spec.services.len(), task, name, running);
+    for offered in &mut service.checks {
+        // Only now, because `${…}` in them is meant for the container's shell.
+        offered.probe.check.command.clone_from(&check.command);
+        offered.probe.check.args.clone_from(&check.args);
+        offered.pending.of_image = Some(timing);
+    }
+    Some(service)
 }
 
 fn resolve(

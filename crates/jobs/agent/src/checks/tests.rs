@@ -222,3 +222,33 @@ async fn a_hook_reaches_no_port_but_those_of_its_allocation() {
     let refused = run_hook(&task, call(port.to_string())).await.unwrap_err();
     assert!(refused.contains("the group has no port"), "{refused}");
 }
+
+#[tokio::test]
+async fn the_check_of_an_image_fails_only_after_its_retries() {
+    let sample = SampleTask::changed(json!({"Meta": {"revoada.image-check": "retries=2"}}), |_, _| {});
+    let mut running = sample.running(1);
+    running.image_check = crate::image_check::ImageCheck::parse(&json!({"Test": ["CMD", "up"]}), &Value::Null);
+    let mut board = CheckBoard::default();
+    board.update(std::slice::from_ref(&sample.task), &[running], &[], &|_| false);
+    let check = &mut board.checks[0];
+    let verdicts = [false, false, false, true, false, true, false, false].map(|passes| {
+        check.record(ProbeOutcome {
+            status: if passes {
+                CheckStatus::Success
+            } else {
+                CheckStatus::Failure
+            },
+            output: String::new(),
+            status_code: 0,
+        });
+        match (check.result.status, check.result.is_failing) {
+            (CheckStatus::Success, _) => "healthy",
+            (_, false) => "starting",
+            (_, true) => "unhealthy",
+        }
+    });
+    assert_eq!(
+        verdicts.join(" "),
+        "starting starting starting healthy healthy healthy healthy unhealthy"
+    );
+}

@@ -11,6 +11,7 @@ use super::invalid;
 use super::private_images::MARK_PREFIX;
 use crate::driver::TaskSetupError;
 use crate::fingerprint::go_architecture;
+use crate::image_check::ImageCheck;
 
 /// The longest name of an image.
 const NAME_BYTES_MAX: usize = 512;
@@ -111,6 +112,8 @@ pub(crate) struct PresentImage {
     pub tags: Vec<String>,
     /// The folders that it declares as volumes.
     pub data_folders: Vec<String>,
+    /// Its `HEALTHCHECK`.
+    pub check: Option<ImageCheck>,
     /// It was found under podman's name for an image that was built on the machine.
     pub is_built_here: bool,
 }
@@ -137,7 +140,9 @@ pub(super) fn reports_absence(message: &str) -> bool {
 /// Returns an image if the engine has it.
 pub(crate) async fn inspect(engine: &EngineClient, name: &str) -> Result<Option<PresentImage>, TaskSetupError> {
     let format = "--format={{.Id}} {{.Architecture}} {{json .RepoTags}} {{json .RepoDigests}} {{json .Config}}";
-    let question = ["image", "inspect", format, name];
+    // podman has the check beside the configuration, and Docker in it.
+    let format = format.to_owned() + if engine.is_podman { " {{json .HealthCheck}}" } else { "" };
+    let question = ["image", "inspect", format.as_str(), name];
     let answer = match engine.ask(&question).await {
         Ok(answer) => answer,
         Err(error) if reports_absence(&error.message) || error.mentions(&["no such object"]) => return Ok(None),
@@ -146,7 +151,13 @@ pub(crate) async fn inspect(engine: &EngineClient, name: &str) -> Result<Option<
     let mut parts = answer.splitn(5, ' ');
     let [id, architecture, tags, digests, config] = std::array::from_fn(|_| parts.next().unwrap_or_default());
     let names = |list| serde_json::from_str::<Vec<String>>(list).unwrap_or_default();
-    let config: Value = serde_json::from_str(config).unwrap_or_default();
+    let mut values = serde_json::Deserializer::from_str(config).into_iter::<Value>();
+    let [config, check] = std::array::from_fn(|_| values.next().and_then(Result::ok).unwrap_or_default());
+    let check = if check.is_null() {
+        &config["Healthcheck"]
+    } else {
+        &check
+    };
     // podman would fill in such a variable, or with `*` all of them, from the node's environment.
     let mut variables = config["Env"].as_array().into_iter().flatten().filter_map(Value::as_str);
     if let Some(variable) = variables.find(|variable| engine.is_podman && !variable.contains('=')) {
@@ -167,6 +178,7 @@ pub(crate) async fn inspect(engine: &EngineClient, name: &str) -> Result<Option<
         user: config["User"].as_str().unwrap_or_default().to_owned(),
         tags: [names(tags), names(digests)].concat(),
         data_folders: folders.map(|(folder, _)| folder.clone()).collect(),
+        check: ImageCheck::parse(check, &config["Shell"]),
         is_built_here: false,
     }))
 }

@@ -178,6 +178,13 @@ fn health(allocation: &Allocation, group: Option<&TaskGroup>, now_ns: u64) -> Re
             None => ReplicaCondition::running(ReplicaHealth::Starting, String::new()),
         };
     }
+    // The check of an image belongs to no service that the job declares.
+    if group.is_some_and(|group| group.tasks.iter().any(|task| task.meta.image_check.is_some()))
+        && !state.ready
+        && let Some(event) = tasks.clone().find_map(failing_check)
+    {
+        return ReplicaCondition::running(ReplicaHealth::Unhealthy, clause(&event.message));
+    }
     let update = group.and_then(|group| group.update.as_ref());
     let watched = update.filter(|_| allocation.deployment.is_some() && state.health.is_none());
     let is_watched =

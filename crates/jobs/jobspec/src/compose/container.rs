@@ -346,10 +346,7 @@ fn health_check(check: &ComposeSection<'_>, task: &str, config: &mut Map<String,
         Some(line) => vec!["CMD-SHELL", line],
         None => test.texts(),
     };
-    if words.is_empty() && !is_disabled {
-        let timing = "interval timeout retries start_period start_interval";
-        check.ignore(timing, " without test: the check of the image is not used");
-    } else if !is_disabled {
+    if !is_disabled {
         check.ignore("start_interval", ": the check runs at its interval from the start");
     }
     if is_disabled || !words.is_empty() {

@@ -325,7 +325,7 @@ impl<'a> ServiceRelations<'a> {
             }
             if condition == Some(StartCondition::Healthy) && all.value[other]["healthcheck"]["test"].is_null() {
                 field.warn(format!(
-                    "{other} has no healthcheck.test, so it is healthy as soon as it runs"
+                    "{other} has no healthcheck.test, so it is healthy as soon as it runs, unless its image has a HEALTHCHECK"
                 ));
             }
             self.wait(name, other, condition.unwrap_or(StartCondition::Started), &field);

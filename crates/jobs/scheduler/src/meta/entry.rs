@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use super::containers::MemoryVolume;
+use super::containers::{ImageCheckTiming, MemoryVolume};
 use super::key;
 use super::values::{DISCARD, RecordedImage, RestartedExits, StartDependency, TRUE};
 use crate::{BackupMethod, MirrorOptions};
@@ -42,6 +42,8 @@ pub enum MetaEntry<'a> {
     BackupSkips(&'a [&'a str]),
     /// The task's container must not run as root.
     NonRoot,
+    /// The `HEALTHCHECK` of the task's image runs, with these values instead of its own.
+    ImageCheck(ImageCheckTiming),
     /// The task's image is never pulled.
     NeverPulls,
     /// The task's volumes that are in memory.
@@ -83,6 +85,7 @@ impl MetaEntry<'_> {
                 joined(targets.iter().map(|one| (*one).to_owned()), ",")?,
             ),
             Self::NonRoot => (key::NON_ROOT, TRUE.to_owned()),
+            Self::ImageCheck(timing) => (key::IMAGE_CHECK, timing.text()),
             Self::NeverPulls => (key::NEVER_PULLS, TRUE.to_owned()),
             Self::MemoryVolumes(all) => (key::MEMORY_VOLUMES, joined(all.iter().map(MemoryVolume::text), ",")?),
             Self::Image(image) => (key::IMAGE, image.as_str().to_owned()),

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use super::containers::MemoryVolume;
+use super::containers::{ImageCheckTiming, MemoryVolume};
 use super::key;
 use super::values::{self, DISCARD, JobOrigin, RecordedImage, RestartedExits, StartDependency, TRUE};
 use crate::{BackupMethod, InvalidMirrorOptions, MirrorOptions};
@@ -109,6 +109,8 @@ pub struct TaskFields {
     pub restart: Option<RestartedExits>,
     /// Its container must not run as root.
     pub is_non_root: bool,
+    /// The `HEALTHCHECK` of its image runs, with these values instead of its own.
+    pub image_check: Option<ImageCheckTiming>,
     /// Its image is never pulled.
     pub never_pulls: bool,
     /// Its volumes that are in memory.
@@ -127,6 +129,7 @@ impl MetaFields for TaskFields {
             depends_on: values::list(value_of(key::DEPENDS_ON), StartDependency::read),
             restart: value_of(key::RESTART).map(RestartedExits::read),
             is_non_root: value_of(key::NON_ROOT) == Some(TRUE),
+            image_check: value_of(key::IMAGE_CHECK).map(ImageCheckTiming::read),
             never_pulls: value_of(key::NEVER_PULLS) == Some(TRUE),
             memory_volumes: values::list(value_of(key::MEMORY_VOLUMES), MemoryVolume::read),
             image: value_of(key::IMAGE).map(|text| RecordedImage(text.to_owned())),

@@ -16,7 +16,7 @@ use std::ops::Deref;
 
 use serde::{Deserialize, Deserializer};
 
-pub use self::containers::MemoryVolume;
+pub use self::containers::{ImageCheckTiming, MemoryVolume};
 pub use self::entry::MetaEntry;
 pub use self::fields::{GroupFields, JobFields, MetaFields, TaskFields};
 pub use self::values::{JobOrigin, RecordedImage, RestartedExits, StartCondition, StartDependency};
@@ -34,6 +34,7 @@ mod key {
     pub const FROM_POD: &str = "revoada.ordered-init";
     pub const GLOBAL: &str = "revoada.global";
     pub const IMAGE: &str = "revoada.image";
+    pub const IMAGE_CHECK: &str = "revoada.image-check";
     pub const IMAGE_VOLUMES: &str = "revoada.image-volumes";
     pub const MEMORY_VOLUMES: &str = "revoada.memory-volumes";
     pub const MIRRORS: &str = "revoada.mirrors";
@@ -90,7 +91,7 @@ impl Meta<TaskFields> {
 
     /// Returns the entries whose change needs a new container. A running one follows the others.
     pub(crate) fn of_container(&self) -> impl Iterator<Item = (&String, &String)> {
-        without(&self.entries, key::NEVER_PULLS)
+        without(&self.entries, key::NEVER_PULLS).filter(|(name, _)| name.as_str() != key::IMAGE_CHECK)
     }
 }
 

@@ -66,6 +66,7 @@ impl EngineMachine {
             task: Arc::new(task.clone()),
             driver: self.0.drivers.driver(),
             pid: 0,
+            image_check: None,
         }
     }
 

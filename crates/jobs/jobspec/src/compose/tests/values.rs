@@ -276,7 +276,10 @@ fn a_key_without_its_effect_is_named() {
             "volumes[0]: the propagation rshared has no effect",
         ),
         ("volumes: ['/a:/a:nocopy']", "volumes[0]: nocopy has no effect"),
-        ("healthcheck: {interval: 5s}", "healthcheck.interval: has no effect"),
+        (
+            "healthcheck: {start_interval: 5s}",
+            "healthcheck.start_interval: has no effect",
+        ),
         (
             "restart: always, deploy: {restart_policy: {condition: none}}",
             "restart: has no effect",
@@ -296,4 +299,22 @@ fn a_key_without_its_effect_is_named() {
     let printed =
         service("ports: [{mode: ingress, target: 80}], networks: {default: }") + "networks: {default: {name: a}}";
     assert_eq!(project.admit(&printed).translated.warnings, [""; 0]);
+}
+
+#[test]
+fn the_check_of_the_image_runs_unless_the_service_has_another_or_none() {
+    let meta = |keys: &str| empty().admit(&service(keys)).job.task_groups[0].tasks[0].meta.clone();
+    assert_eq!(meta("").image_check, Some(Default::default()));
+    let timing = meta("healthcheck: {retries: 7, start_period: 1s}").image_check.unwrap();
+    assert_eq!(
+        (timing.retries, timing.start_period_ns, timing.interval_ns),
+        (7, 1_000_000_000, 0)
+    );
+    for check in ["disable: true", "test: [NONE]", "test: up"] {
+        assert_eq!(meta(&format!("healthcheck: {{{check}}}")).image_check, None);
+    }
+    // Running containers follow both settings, so neither is among their variables.
+    let never = meta("pull_policy: never");
+    assert!(never.never_pulls);
+    assert_eq!(never.for_environment().count(), 0);
 }
