@@ -16,6 +16,7 @@ mod monitoring;
 mod network;
 mod nomad;
 mod pods;
+mod protections;
 mod relative_mounts;
 pub mod rig;
 mod stale;
