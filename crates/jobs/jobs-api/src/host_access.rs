@@ -182,6 +182,7 @@ fn started_by(state: &WorkState, command: &WorkCommand) -> Vec<StartedJob> {
         WorkCommand::RegisterNode { .. }
         | WorkCommand::SetNodeStatus { .. }
         | WorkCommand::FenceNode(_)
+        | WorkCommand::ConfirmNodeDead(_)
         | WorkCommand::Report { .. }
         | WorkCommand::Drain { .. }
         | WorkCommand::SetEligible { .. }

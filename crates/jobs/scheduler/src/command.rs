@@ -154,6 +154,8 @@ pub enum WorkCommand {
     },
     /// Records that a node is down, and that none of its exclusive allocations runs any more.
     FenceNode(WorkId),
+    /// Records that a node is down, and that none of its allocations runs any more, not even a single one.
+    ConfirmNodeDead(WorkId),
     /// Records the states of a node's allocations. Those of other nodes and those that have ended are ignored.
     Report {
         /// The node.

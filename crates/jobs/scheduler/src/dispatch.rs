@@ -107,6 +107,10 @@ impl WorkState {
             } => self.register_node(node, &name, trusted, fingerprint),
             WorkCommand::SetNodeStatus { node, status } => self.set_node_status(node, status)?,
             WorkCommand::FenceNode(node) => self.fence_node(node)?,
+            WorkCommand::ConfirmNodeDead(node) => {
+                self.fence_node(node)?;
+                self.confirm_ends_on(node);
+            }
             WorkCommand::Report { node, states } => self.report(node, states),
             WorkCommand::SetEligible { node, eligible } => self.set_eligible(node, eligible)?,
             WorkCommand::PurgeNode(node) => self.purge_node(node)?,

@@ -45,6 +45,7 @@ pub use clock::is_far_ahead;
 pub use command::*;
 pub use id::*;
 pub use ingress::*;
+pub use jobs::overlap::SingleInstances;
 pub use machine_check::*;
 pub use meta::{
     GroupFields, ImageCheckTiming, JobFields, JobOrigin, MemoryVolume, Meta, MetaEntry, MetaFields, RecordedImage,

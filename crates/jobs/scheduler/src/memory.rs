@@ -96,7 +96,7 @@ pub(crate) struct AllocationSums {
     occupants: OrdMap<(NamespacedName, String, WorkId), u32>,
     /// The live allocations that offer services, by namespace.
     serving: OrdSet<(String, WorkId)>,
-    /// The exclusive allocations that may run, by job, which may be purged.
+    /// The exclusive and the single allocations that may run, by job, which may be purged.
     exclusive: OrdSet<(NamespacedName, WorkId)>,
 }
 
@@ -202,14 +202,20 @@ impl SchedulerMemory {
 }
 
 impl Allocation {
+    /// Returns its name, `JOB.GROUP[INDEX]`.
+    pub fn name(&self) -> String {
+        format!("{}.{}[{}]", self.job.name, self.group, self.index)
+    }
+
     /// Returns true if it should run, and has not ended.
     pub(crate) fn is_live(&self) -> bool {
         self.desired == DesiredStatus::Run && !self.state.status.is_terminal()
     }
 
-    /// Returns true if it has not ended, or is exclusive and was lost without proof of its end.
+    /// Returns true if it has not ended, or must never run twice and was lost without proof of its end.
     pub(crate) fn may_run(&self) -> bool {
-        !self.state.status.is_terminal() || (self.exclusive && self.state.status == ClientStatus::Lost && !self.fenced)
+        !self.state.status.is_terminal()
+            || (self.forbids_overlap() && self.state.status == ClientStatus::Lost && !self.fenced)
     }
 
     /// Returns its verdict, if that counts for its present deployment.
@@ -309,7 +315,7 @@ impl WorkState {
 
     /// Adds an allocation to the sums, or takes it out. Its node's address has to be the same for both.
     pub(crate) fn account(&mut self, allocation: &Allocation, is_added: bool) {
-        if allocation.exclusive && allocation.may_run() {
+        if allocation.forbids_overlap() && allocation.may_run() {
             let key = (allocation.job.clone(), allocation.id);
             if is_added {
                 self.memory.sums.exclusive.insert(key);
@@ -399,7 +405,7 @@ impl AllocationSums {
         entries.map(|(_, id)| id)
     }
 
-    /// Returns the first job whose name begins with `prefix` and that has an exclusive allocation that may run.
+    /// Returns the first job whose name begins with `prefix` and that has an exclusive or single allocation that may run.
     pub fn exclusive_job_with_prefix(&self, namespace: &str, prefix: &str) -> Option<&NamespacedName> {
         let first = (NamespacedName::new(namespace, prefix), WorkId(0));
         let (job, _) = self.exclusive.range(first..).next()?;

@@ -153,6 +153,9 @@ pub struct JobVersion {
     pub payload: String,
     /// The file that it was read from.
     pub source: Option<JobSource>,
+    /// Its instances that must never run twice.
+    #[serde(default, skip_serializing_if = "crate::SingleInstances::is_none")]
+    pub single: crate::SingleInstances,
 }
 
 /// The file of a job, Nomad's `Submission`.
@@ -386,7 +389,10 @@ pub struct Allocation {
     pub canary: bool,
     /// It runs only under a lease.
     pub exclusive: bool,
-    /// It is exclusive and lost, and is known not to run any more.
+    /// It has no lease, and is replaced only when its end is known.
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    pub single: bool,
+    /// It is exclusive or single, is lost, and is known not to run any more.
     pub fenced: bool,
     /// The resources of each task.
     pub reserved: BTreeMap<String, ReservedResources>,
@@ -422,13 +428,6 @@ pub struct Allocation {
     pub create_ns: u64,
     /// Time of its last change.
     pub modify_ns: u64,
-}
-
-impl Allocation {
-    /// Returns its name, `JOB.GROUP[INDEX]`.
-    pub fn name(&self) -> String {
-        format!("{}.{}[{}]", self.job.name, self.group, self.index)
-    }
 }
 
 /// The resources of a task on its node.

@@ -36,6 +36,7 @@ pub(super) fn report(
     let by_group = allocations.chunk_by(|one, next| one.group == next.group);
     let by_group: BTreeMap<&str, &[AllocationReport]> = by_group.map(|all| (&*all[0].group, all)).collect();
     let unplaced = problems::failed_placements(state, job);
+    let launch_obstacle = state.launch_obstacle(&job.key);
     let (mut groups, mut found) = (Vec::new(), Vec::new());
     for group in &spec.task_groups {
         let own = by_group.get(&*group.name).copied().unwrap_or_default();
@@ -45,7 +46,7 @@ pub(super) fn report(
             found.extend(problems::of_placement(
                 &report,
                 unplaced.get(&group.name),
-                job.waiting.get(&group.name),
+                job.waiting.get(&group.name).or(launch_obstacle.as_ref()),
             ));
         }
         groups.push(report);

@@ -64,7 +64,7 @@ fn drop_events(state: &mut AllocationState, bytes_max: usize) {
 /// Returns the bytes of an allocation that count for its node: a commit about the node may rewrite it.
 fn counted_bytes(allocation: &Allocation) -> usize {
     let status = allocation.state.status;
-    let is_unfenced = allocation.exclusive && status == ClientStatus::Lost && !allocation.fenced;
+    let is_unfenced = allocation.forbids_overlap() && status == ClientStatus::Lost && !allocation.fenced;
     match !status.is_terminal() || is_unfenced {
         true => state_bytes(&allocation.state),
         false => 0,

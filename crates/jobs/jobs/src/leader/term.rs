@@ -194,7 +194,7 @@ impl JobsCluster for TermState {
             let why = "the node still accepts connections or sends heartbeats, so it is not dead";
             return Err(revoada_scheduler::WorkRefused::Invalid(why.to_owned()).into());
         }
-        self.execute(WorkCommand::FenceNode(node)).await
+        self.execute(WorkCommand::ConfirmNodeDead(node)).await
     }
 
     fn members(&self) -> Vec<JobsMember> {

@@ -237,6 +237,7 @@ impl WorkState {
         self.submit(JobVersion {
             job: child_of(&parent.job, &child.name, |job| job["Periodic"] = Value::Null)?,
             payload: parent.payload.clone(),
+            single: parent.single,
             ..JobVersion::default()
         });
         Ok(self.evaluate_job(&child, EvaluationCause::PERIODIC))
@@ -280,15 +281,15 @@ impl WorkState {
         {
             "wait for it to finish or stop it"
         } else {
-            "wait until its replicas have stopped or their leases have expired"
+            "wait until its replicas are known to have ended"
         };
         Err(WorkRefused::Invalid(format!(
-            "job {:?} is or was exclusive and its launch {:?} may still run; {advice}, then try again",
+            "job {:?} must never run twice, and its launch {:?} may still run; {advice}, then try again",
             key.name, child.name
         )))
     }
 
-    /// Returns an earlier launch that may still run, even a purged one, if it or the job is exclusive.
+    /// Returns an earlier launch that may still run, even a purged one, if it or the job is exclusive, or it is single.
     fn exclusive_overlap(&self, key: &NamespacedName, job: &JobSpec) -> Option<NamespacedName> {
         let is_exclusive = |job: &JobSpec| job.task_groups.iter().any(|group| job.is_exclusive(group));
         let prefix = format!("{}/periodic-", key.name);

@@ -3,7 +3,7 @@
 //! Each pass deletes its own job's garbage and sets the job's timer for the next. Rejected: a periodic sweep, which reads the
 //! whole state and wakes an idle cluster.
 //!
-//! Four kinds of allocation stay whatever their age: one that may run, an exclusive one that is lost and not fenced, one
+//! Four kinds of allocation stay whatever their age: one that may run, an exclusive or single one that is lost and not fenced, one
 //! that keeps its instance from running again, such as a completed batch, and one whose disk its successor needs.
 
 use std::collections::BTreeSet;

@@ -17,7 +17,7 @@ use crate::volumes::host_paths::HostPathTies;
 use crate::volumes::placement::GroupVolumes;
 use crate::{
     Allocation, AllocationHealth, ClientStatus, DataClaimKey, DesiredStatus, GroupUpdates, JobSpec, JobVersion,
-    TaskGroup, WorkId, WorkNode, WorkNodeStatus, WorkState,
+    SingleInstances, TaskGroup, WorkId, WorkNode, WorkNodeStatus, WorkState,
 };
 
 pub(crate) const NOT_NEEDED: &str = "alloc not needed due to job update";
@@ -59,7 +59,7 @@ impl GroupInstance {
     /// Returns an allocation beside which no new one may run, other than the one that it replaces.
     fn blocker(&self, is_alone: bool, replaced: Option<WorkId>) -> Option<&Arc<Allocation>> {
         let mut all = self.lingering.iter().chain(&self.main).chain(&self.canary);
-        all.find(|other| Some(other.id) != replaced && other.may_run() && (is_alone || other.exclusive))
+        all.find(|other| Some(other.id) != replaced && other.may_run() && (is_alone || other.forbids_overlap()))
     }
 }
 
@@ -91,7 +91,7 @@ impl GroupPlacer {
 pub(crate) struct GroupPass<'a> {
     pub group: &'a TaskGroup,
     pub updates: GroupUpdates,
-    /// No instance ever has two allocations at once, because the group is exclusive or has data.
+    /// No instance ever has two allocations at once, because the group is exclusive or single, or has data.
     pub is_alone: bool,
     pub placer: Option<GroupPlacer>,
     /// No node takes an allocation that has no conditions of its own.
@@ -142,11 +142,13 @@ impl WorkState {
 impl JobPass<'_> {
     pub fn begin_group<'a>(&self, group: &'a TaskGroup, allocations: &[&Arc<Allocation>]) -> GroupPass<'a> {
         let job = &self.version.job;
-        let is_exclusive = job.is_exclusive(group) || allocations.iter().any(|one| one.exclusive && one.may_run());
+        let is_exclusive =
+            job.is_exclusive(group) || allocations.iter().any(|one| one.forbids_overlap() && one.may_run());
         GroupPass {
             group,
             updates: GroupUpdates::default(),
             is_alone: is_exclusive
+                || self.version.single == SingleInstances::All
                 || !volumes_of(group, 0).is_empty()
                 || !self.state.image_volumes_of(job, group).is_empty(),
             placer: None,
@@ -244,8 +246,9 @@ impl JobPass<'_> {
         let deployment = self.join_deployment(&main.group);
         let (version, evaluation, time_ns) = (self.version.version, self.evaluation, self.state.now_ns());
         let ingress = self.state.ingress_of_new(&self.version, pass.group);
+        let single = self.state.is_single(&main, &self.version);
         instance.main = Some(self.state.change_allocation(&main, |allocation| {
-            allocation.ingress = ingress;
+            (allocation.ingress, allocation.single) = (ingress, single);
             (allocation.job_version, allocation.evaluation) = (version, evaluation);
             if deployment.is_some() {
                 allocation.deployment = deployment;
@@ -288,9 +291,12 @@ impl JobPass<'_> {
         let is_exclusive = job
             .group(name)
             .is_some_and(|group| self.state.is_exclusive_instance(job, group, order.index));
+        let is_heir = |departing: &Arc<Allocation>| {
+            is_exclusive || (departing.single && self.state.may_be_single(&order.version, pass.group, order.index))
+        };
         let (is_alone, departing) = (
             pass.is_alone || is_exclusive,
-            self.departing.clone().filter(|_| is_exclusive && is_new),
+            self.departing.clone().filter(|departing| is_new && is_heir(departing)),
         );
         let running = order.replaced.as_deref().filter(|old| old.may_run());
         if let Some(blocker) = instance
@@ -313,7 +319,7 @@ impl JobPass<'_> {
             self.queue(name, None);
             return PlacementResult::Queued;
         }
-        if !has_room || running.is_some_and(|old| is_alone || old.exclusive) {
+        if !has_room || running.is_some_and(|old| is_alone || old.forbids_overlap()) {
             if let Some(old) = running {
                 self.stop(pass, instance, old, UPDATED);
             }
@@ -457,12 +463,15 @@ impl JobPass<'_> {
         metrics.coalesced_failures += u32::from(!is_first);
         self.waiting.entry(group.to_owned()).or_insert_with(|| {
             let end = if blocker.exclusive { "its lease has expired" } else { "is down" };
-            let sentence = format!(
-                "waits for the end of the replica {} on node {}, which may still run; it starts by itself when that node \
-                 reports the end or {end}",
-                blocker.id.short(),
-                blocker.node_name,
-            );
+            let sentence = match blocker.single {
+                true => blocker.awaited_end(),
+                false => format!(
+                    "waits for the end of the replica {} on node {}, which may still run; it starts by itself when that \
+                     node reports the end or {end}",
+                    blocker.id.short(),
+                    blocker.node_name,
+                ),
+            };
             metrics.constraint_filtered.insert(sentence.clone(), 1);
             sentence
         });
@@ -508,6 +517,7 @@ impl JobPass<'_> {
             deployment,
             canary: order.is_canary,
             exclusive,
+            single: !exclusive && order.version.is_single_on(node, group, order.index),
             reserved: ranking.reserved_on(node),
             disk_mb: group.ephemeral_disk.size_mb,
             ports,

@@ -36,7 +36,7 @@ pub(crate) struct JobPass<'a> {
     /// The groups whose metrics have the reasons of the nodes. A group may also have failed by waiting for another allocation.
     pub explained: BTreeSet<String>,
     pub promised: PromisedRoom,
-    /// An exclusive allocation that may still run, of a group that the job no longer has. The group may have been renamed.
+    /// An exclusive or single allocation that may still run, of a group that the job no longer has, or has renamed.
     pub departing: Option<Arc<Allocation>>,
     /// The evaluations that this pass made for failed allocations, by their time.
     pub new_followups: BTreeMap<u64, WorkId>,
@@ -136,7 +136,7 @@ impl JobPass<'_> {
             .map(|group| by_group.remove(group.name.as_str()).unwrap_or_default())
             .collect();
         for allocation in by_group.into_values().flatten() {
-            if allocation.exclusive && allocation.may_run() {
+            if allocation.forbids_overlap() && allocation.may_run() {
                 self.departing = Some(allocation.clone());
             }
             if allocation.desired == DesiredStatus::Run && self.may_write() {

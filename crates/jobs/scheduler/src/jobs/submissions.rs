@@ -12,8 +12,8 @@ use crate::nodes::sanitize::bounded_text;
 use crate::updates::fallback::FallbackVersion;
 use crate::{
     DesiredStatus, JobDocument, JobNamespace, JobRecord, JobRegistration, JobResource, JobSpec, JobStatus, JobType,
-    JobVersion, NamespacedName, ScalingEvent, TaskGroup, WorkOutcome, WorkRefused, WorkState, keeps_image_volumes,
-    limits,
+    JobVersion, NamespacedName, ScalingEvent, SingleInstances, TaskGroup, WorkOutcome, WorkRefused, WorkState,
+    keeps_image_volumes, limits,
 };
 
 /// Returns a job with changed JSON.
@@ -182,7 +182,11 @@ impl WorkState {
     /// Submits a version unless the newest one is equal. Returns true if it did.
     fn submit_if_changed(&mut self, version: JobVersion) -> bool {
         let newest = self.newest_version(&version.job.key());
-        let is_changed = newest.is_none_or(|newest| newest.job != version.job || newest.stop != version.stop);
+        let is_changed = newest.is_none_or(|newest| {
+            // The rule for paths alone is no change, which would run a finished batch again.
+            let gets_rule = version.single == SingleInstances::All && newest.single != version.single;
+            newest.job != version.job || newest.stop != version.stop || gets_rule
+        });
         if is_changed {
             self.submit(version);
         }
@@ -225,13 +229,15 @@ impl WorkState {
         self.admit_deployed_volumes(&job)?;
         let binds_image_volumes =
             job.kind == JobType::Service && job.task_groups.iter().any(|group| keeps_image_volumes(&job, group));
-        let is_changed = self.submit_if_changed(JobVersion {
+        let version = self.admit_single(JobVersion {
             job: job.clone(),
+            single: SingleInstances::of(&job, resource.as_ref()),
             author,
             payload: newest.as_ref().map(|newest| newest.payload.clone()).unwrap_or_default(),
             source: source.clone(),
             ..JobVersion::default()
-        });
+        })?;
+        let is_changed = self.submit_if_changed(version);
         self.admit_routes(&job, newest.as_deref(), registration.has_host_access)?;
         if let Some(newest) = newest.filter(|_| !is_changed && source.is_some()) {
             self.put(JobVersion {
@@ -401,8 +407,13 @@ impl WorkState {
             if count > previous_count {
                 self.admit_mirrors(&job)?;
             }
+            let single = match newest.single {
+                SingleInstances::None if !self.is_upgrading() => SingleInstances::of(&job, None),
+                rule => rule,
+            };
             self.submit_if_changed(JobVersion {
                 job,
+                single,
                 author,
                 source: None,
                 ..(*newest).clone()

@@ -196,7 +196,13 @@ impl WorkState {
                 .allocations_of_node(id)
                 .filter(|one| !one.state.status.is_terminal());
             for allocation in present.cloned().collect::<Vec<_>>() {
-                let lost = self.change_allocation(&allocation, mark_lost);
+                // Its node may have declared a path as shared after its start.
+                let version = self.version_of(&allocation);
+                let is_single = version.is_some_and(|version| self.is_single(&allocation, version));
+                let lost = self.change_allocation(&allocation, |lost| {
+                    mark_lost(lost);
+                    lost.single |= is_single;
+                });
                 self.update_claim_at_end(&lost);
                 self.memory.mark(&lost.job, EvaluationCause::node_update(id));
             }
@@ -208,7 +214,7 @@ impl WorkState {
         self.set_node_status(id, WorkNodeStatus::Down)?;
         for allocation in self
             .allocations_of_node(id)
-            .filter(|one| one.may_run())
+            .filter(|one| one.exclusive && one.may_run())
             .cloned()
             .collect::<Vec<_>>()
         {
@@ -217,7 +223,7 @@ impl WorkState {
         Ok(())
     }
 
-    /// Records that a lost exclusive allocation has ended.
+    /// Records that a lost exclusive or single allocation has ended.
     pub(crate) fn fence_allocation(&mut self, allocation: &Allocation) {
         self.change_allocation(allocation, |allocation| allocation.fenced = true);
         self.memory
@@ -229,6 +235,7 @@ impl WorkState {
 
     pub(crate) fn purge_node(&mut self, id: WorkId) -> Result<(), WorkRefused> {
         self.set_node_status(id, WorkNodeStatus::Down)?;
+        self.confirm_ends_on(id);
         let node = self.node_for(id)?;
         self.put(WorkNode { purged: true, ..node });
         self.forget_node_if_idle(id);

@@ -49,7 +49,7 @@ impl WorkState {
             allocation.state = state;
             if allocation.state.status == ClientStatus::Lost {
                 mark_lost(allocation);
-                allocation.fenced = allocation.exclusive;
+                allocation.fenced = allocation.forbids_overlap();
             }
         });
         self.note_turn(before, &after);

@@ -16,6 +16,7 @@ mod network;
 mod network_properties;
 mod node_changes;
 mod operators;
+mod overlap;
 mod path_survey;
 mod pinned;
 mod pods;

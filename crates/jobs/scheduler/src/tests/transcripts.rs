@@ -598,7 +598,7 @@ fn data_moves_only_between_nodes_that_both_share_it() {
         bench.send(run("db", 1, &job));
         bench.converge();
         bench.send(with_volume(2));
-        bench.send(node_status(WorkId(1), WorkNodeStatus::Down));
+        bench.send(WorkCommand::ConfirmNodeDead(WorkId(1)));
         assert_eq!(bench.live().len(), usize::from(moves), "{job} {shared:?}");
     }
 }

@@ -179,7 +179,7 @@ impl WorkState {
     /// Returns the allocations that may run, once for each location to which they write.
     fn path_writers(&self) -> Vec<(PathLocation, &Allocation)> {
         let mut writers = Vec::new();
-        for one in self.all::<Allocation>().filter(|one| one.may_run()) {
+        for one in self.all::<Allocation>().filter(|one| one.may_use_data()) {
             let (Some(version), Some(node)) = (self.version_of(one), self.get::<WorkNode>(&one.node)) else {
                 continue;
             };

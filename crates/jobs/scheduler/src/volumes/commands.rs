@@ -187,7 +187,7 @@ impl WorkState {
     pub fn allocations_using(&self, volume: &VolumeRecord) -> Vec<Arc<Allocation>> {
         if let Some(mirror) = self.mirror_of(volume) {
             let users = mirror.users.iter().filter_map(|id| self.get::<Allocation>(id));
-            return users.filter(|one| one.may_run()).cloned().collect();
+            return users.filter(|one| one.may_use_data()).cloned().collect();
         }
         let mounts = |allocation: &Allocation| {
             let job = self.version_of(allocation).map(|version| &*version.job);
@@ -201,7 +201,8 @@ impl WorkState {
             }
         };
         let present = self.allocations_of_node(volume.key.node);
-        let using = present.filter(|one| one.may_run() && one.job.namespace == volume.key.namespace && mounts(one));
+        let using =
+            present.filter(|one| one.may_use_data() && one.job.namespace == volume.key.namespace && mounts(one));
         using.cloned().collect()
     }
 
