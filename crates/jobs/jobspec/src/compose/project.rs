@@ -114,6 +114,10 @@ pub fn translate(
         if discards_image_volumes(&own) {
             MetaEntry::DiscardsImageVolumes.write_to(&mut group);
         }
+        if own.get("exclusive").flag() == Some(true) {
+            // In the task, which keeps it when it joins the group of another service.
+            task["Meta"]["exclusive"] = "true".into();
+        }
         own.get("proxy_protocol").flag();
         group["Ingress"] = ingress;
         super::backup::add(&own.get("backup"), &mut task);

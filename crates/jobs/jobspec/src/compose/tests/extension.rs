@@ -54,3 +54,19 @@ fn the_extension_may_hold_an_anchor_and_mirror_the_volume_of_another_profile() {
     let rest = "  b: {image: i, profiles: [p], volumes: ['db:/d']}\nvolumes: {db: {x-revoada: {size: 1g}}}";
     assert_eq!(empty().admit(&(service("") + rest)).job.task_groups.len(), 1);
 }
+
+#[test]
+fn a_service_asks_to_be_exclusive_also_in_the_network_of_another() {
+    let guest = service("") + "  b: {image: i, network_mode: 'service:a', x-revoada: {exclusive: true}}";
+    for (file, expected) in [
+        (service("x-revoada: {exclusive: true}"), true),
+        (service("x-revoada: {exclusive: false}"), false),
+        (guest, true),
+    ] {
+        let job = empty().admit(&file).job;
+        assert_eq!(job.is_exclusive(&job.task_groups[0]), expected, "{file}");
+    }
+    for own in ["x-revoada: {exclusive: ture}", "x-revoada: {exclusiv: true}"] {
+        assert!(empty().problems(&service(own)).contains("x-revoada.exclusiv"), "{own}");
+    }
+}
