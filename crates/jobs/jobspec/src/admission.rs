@@ -7,6 +7,7 @@ mod connectivity;
 mod decode;
 mod defaults;
 mod drivers;
+mod exclusive;
 mod host;
 mod ineffective;
 mod protections;

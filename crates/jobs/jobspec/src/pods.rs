@@ -9,6 +9,7 @@ mod batch;
 mod claims;
 mod container;
 mod environment;
+mod fence;
 mod mirrors;
 mod placement;
 mod probes;
@@ -224,18 +225,7 @@ impl PodReader<'_> {
         group["Meta"][environment::DOLLAR_KEY] = "$".into();
         self.add_backup_options(&mut group, &mut tasks);
         MetaEntry::Mirrors(&self.mirrors).write_to(&mut group);
-        let [own, of_resource] =
-            [self.metadata, &self.resource["metadata"]].map(|metadata| &metadata["annotations"][FENCE_ANNOTATION]);
-        if own == "true" {
-            group["Meta"]["exclusive"] = "true".into();
-        } else if [own, of_resource]
-            .iter()
-            .any(|value| !is_zero(value) && *value != "false")
-        {
-            self.found.warn(format_args!(
-                "{FENCE_ANNOTATION} has no effect: it must be the string \"true\", in the Pod's or the template's annotations"
-            ));
-        }
+        self.add_fence(&mut group);
         group["Constraints"] = json!(self.constraints());
         group["Networks"] = json!([self.network()]);
         group["RestartPolicy"] = endless_restarts();

@@ -2,7 +2,7 @@
 //!
 //! No data and no isolation depends on them. The settings on which some does are refused in `protections.rs`.
 
-use revoada_scheduler::{JobSpec, TaskGroup, TaskSpec};
+use revoada_scheduler::{TaskGroup, TaskSpec};
 use serde_json::{Map, Value};
 
 use super::drivers::option_blocks;
@@ -26,18 +26,8 @@ pub(super) fn dropped_tokens(job: &Value) -> impl Iterator<Item = String> {
     given.map(|(_, name)| format!("{name} has no effect"))
 }
 
-pub(super) fn check_group(group: &TaskGroup, fields: &Value, job: &JobSpec, found: &mut JobFindings) {
+pub(super) fn check_group(group: &TaskGroup, fields: &Value, found: &mut JobFindings) {
     let name = &group.name;
-    let metas = [job.meta.entries(), group.meta.entries()].into_iter();
-    for meta in metas.chain(group.tasks.iter().map(|task| task.meta.entries())) {
-        if let Some(value) = meta
-            .get("exclusive")
-            .filter(|value| *value != "true" && *value != "false")
-        {
-            found.warn(format_args!(
-                "Group {name:?}: exclusive = {value:?} has no effect; only \"true\" keeps it from running twice"
-            ));
-        }
     }
     let of_tasks = items(&fields["Tasks"]).iter().map(|task| &task["Resources"]);
     for network in of_tasks.chain([fields]).flat_map(|owner| items(&owner["Networks"])) {

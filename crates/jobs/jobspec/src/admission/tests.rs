@@ -117,6 +117,8 @@ fn an_invalid_job_is_refused_with_the_reason() {
         job {"Type": "batch", "Update": {}} => does not allow update block
         job {"Constraints": [{"LTarget": "a", "Operand": "regexp", "RTarget": "("}]} => failed to compile
         job {"Meta": {"exclusive": "true"}, "Update": {"Canary": 1}} => cannot have canaries
+        job {"Meta": {"exclusive": "True"}} => would not keep it from running twice
+        task {"Meta": {"Exclusive": "true"}} => would not keep it from running twice
         group {"Tasks": []} => Missing tasks for task group
         group {"Count": -1} => count can't be negative
         group {"Count": 10001} => the limit is 10000
@@ -161,7 +163,6 @@ fn blocks_without_effect_get_a_warning() {
 #[test]
 fn a_setting_that_would_not_do_what_it_says_gets_one_warning() {
     let cases = r#"job {"Constraint": [{"RTarget": "a"}]} => Job.Constraint is unknown
-        job {"Meta": {"exclusive": "yes"}} => exclusive = "yes" has no effect
         group {"Disconnect": {"Replace": true}} => Job.TaskGroups[0].Disconnect is unknown
         group {"Networks": [{"DNS": {"Servers": ["192.0.2.1"]}}], "Tasks": [{"Name": "t", "Driver": "exec", "Config": {"command": "x"}}]} => node's network
         group {"Services": [{"AddressMode": "alloc"}]} => address_mode

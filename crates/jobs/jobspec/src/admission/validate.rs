@@ -315,7 +315,8 @@ fn check_group(group: &TaskGroup, fields: &Value, job: &JobSpec, found: &mut Job
     }
     super::protections::check_group(group, fields, job, found);
     check_ignored(group, fields, found);
-    ineffective::check_group(group, fields, job, found);
+    super::exclusive::check_group(group, job, found);
+    ineffective::check_group(group, fields, found);
     let ports = services::port_labels(group);
     services::check_services(&group.services, &fields["Services"], group, &ports, found);
     let mut names = BTreeMap::new();

@@ -192,14 +192,21 @@ fn a_field_that_would_not_do_what_it_says_gets_a_warning() {
 }
 
 #[test]
-fn a_fence_annotation_that_fences_nothing_gets_a_warning() {
-    let warns = |text: &str| PodJob::warnings(&yaml(text)).concat().contains("revoada.dev/fence");
-    assert!(warns(&DATABASE.replace(r#"fence: "true""#, "fence: true")));
+fn a_fence_annotation_that_fences_nothing_is_refused() {
+    let is_refused = |text: &str| {
+        translate(&yaml(text)).is_err_and(|invalid| invalid.problems.concat().contains("revoada.dev/fence"))
+    };
+    for misspelt in ["fence: true", r#"fence: "True""#, r#"fenced: "true""#] {
+        assert!(
+            is_refused(&DATABASE.replace(r#"fence: "true""#, misspelt)),
+            "{misspelt}"
+        );
+    }
     let annotations = r#"annotations: {revoada.dev/fence: "true"}"#;
     let moved = DATABASE
         .replace(annotations, "")
         .replace("namespace: team", annotations);
-    assert!(warns(&moved));
+    assert!(is_refused(&moved));
 }
 
 #[test]
