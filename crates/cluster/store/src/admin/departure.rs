@@ -63,8 +63,18 @@ impl ClusterStatus {
         node.voter && !self.nodes.iter().any(|other| is_in_service(other) && could_vote(other))
     }
 
-    /// Returns true if the cluster would have no majority without `node`.
+    /// Returns the voters other than `node` that are drained and still up. Their machines may reboot at any moment.
+    pub fn other_drained_voters(&self, node: &NodeStatus) -> Vec<&NodeStatus> {
+        let voters = self.nodes.iter().filter(|other| other.voter && other.id != node.id);
+        let drained = voters.filter(|other| other.state == NodeState::Draining);
+        drained
+            .filter(|other| other.membership != MemberLiveness::Dead)
+            .collect()
+    }
+
+    /// Returns true if the cluster would have no majority without `node`. Other drained voters count as down.
     pub fn depends_on(&self, node: &NodeStatus) -> bool {
-        node.voter && node.membership != MemberLiveness::Dead && self.cluster.redundancy.survives == 0
+        let drained = self.other_drained_voters(node).len() as u64;
+        node.voter && node.membership != MemberLiveness::Dead && self.cluster.redundancy.survives <= drained
     }
 }

@@ -87,20 +87,25 @@ async fn one_of_three_voters_is_drained_restored_and_gets_its_replica_back() {
 }
 
 #[tokio::test]
-async fn a_drain_that_waits_warns_while_another_voter_is_drained() {
+async fn a_drain_that_waits_fails_while_another_voter_is_drained() {
     let mut rig = JobsRig::prepare("quorum-3m", 3);
     rig.start().await;
-    let warns = |node: usize| {
-        let output = rig
-            .command(node, &["drain", rig.cluster.nodes[node].name(), "--wait"])
-            .output();
-        printed(&output.unwrap()).contains("are drained and still vote")
+    let [first, second] = [0, 1].map(|node| rig.cluster.nodes[node].name().to_owned());
+    let drain = |name: &str| rig.command(0, &["drain", name, "--wait"]).output().unwrap();
+    let is_drained = async |name: &str| {
+        until("the drain succeeds", PATIENCE, async || {
+            let output = drain(name);
+            output.status.success().then_some(()).ok_or(printed(&output))
+        })
+        .await;
     };
-    assert!(!warns(0));
-    until("the second drain warns", PATIENCE, async || {
-        warns(1).then_some(()).ok_or("it does not".to_owned())
-    })
-    .await;
+    is_drained(&first).await;
+    let refused = drain(&second);
+    assert_eq!(refused.status.code(), Some(6), "{}", printed(&refused));
+    assert!(printed(&refused).contains("count as down"), "{}", printed(&refused));
+    assert_eq!(standing(&rig, &second), ("active".to_owned(), true));
+    rig.revoada(0, &["restore", &first]);
+    is_drained(&second).await;
 }
 
 #[tokio::test]

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use clap::Args;
 use revoada_core::error::ErrorKind;
-use revoada_core::roles::{MemberLiveness, NodeState};
+use revoada_core::roles::NodeState;
 use revoada_core::text::{enumerated, shell_word};
 use revoada_store::admin::departure::Departure;
-use revoada_store::admin::{ClusterStatus, GrantedRoleRequest, RoleRequest};
+use revoada_store::admin::{ClusterStatus, GrantedRoleRequest, NodeStatus, RoleRequest};
 use serde::Serialize;
 
 use super::role_request::{self, OfNode};
@@ -33,7 +33,8 @@ node, is named. It runs until the deadline, and starts again after `restore`.
 If the node votes, a worker takes its vote. Without a worker, it keeps the vote.
 
 With --wait, the command returns when the node runs nothing any more. It exits
-with 6 if the cluster would lose its majority without the node.")]
+with 6 if the cluster would lose its majority without the node. Other drained
+voters count as down, so several machines may run the command at once.")]
 pub struct DrainArguments {
     #[command(flatten)]
     of: OfNode,
@@ -66,6 +67,11 @@ pub async fn run(context: &CommandContext, arguments: &DrainArguments) -> Comman
         true => Departure::DrainKeepingPods,
         false => Departure::Drain,
     };
+    if of.wait
+        && let Ok(found) = context.find().await
+    {
+        refuse_beside_drained_voters(&found.status, &of.node)?;
+    }
     let granted = role_request::depart(context, &of.node, departure, of.wait).await?;
     let node = granted.node.as_str();
     // The drain has succeeded even if the cluster does not answer this.
@@ -86,11 +92,7 @@ pub async fn run(context: &CommandContext, arguments: &DrainArguments) -> Comman
         // The wait may take an hour, and another voter may fail meanwhile.
         refuse_loss_of_majority(&status?, node)?;
         let stayed = allocations::wait_until_empty(context, node).await?;
-        let status = context.find().await?.status;
-        refuse_loss_of_majority(&status, node)?;
-        if let Some(warning) = shared_risk(&status, node) {
-            context.out.warn(&warning);
-        }
+        refuse_loss_of_majority(&context.find().await?.status, node)?;
         stayed
     } else {
         allocations::note_allocations(context, node).await
@@ -111,37 +113,39 @@ fn keeps_vote(status: &ClusterStatus, node: &str) -> bool {
     named.any(|one| status.is_irreplaceable_voter(one))
 }
 
-/// Returns a warning if the majority needs one of the drained voters, which may all be about to reboot.
-fn shared_risk(status: &ClusterStatus, node: &str) -> Option<String> {
-    let voters = status.nodes.iter().filter(|one| one.voter);
-    let drained = voters.filter(|one| one.state == NodeState::Draining && one.membership != MemberLiveness::Dead);
-    let names: Vec<String> = drained.map(|one| printable(&one.name)).collect();
-    let is_risk = names.len() > 1 && names.len() as u64 > status.cluster.redundancy.survives;
-    (is_risk && keeps_vote(status, node)).then(|| {
-        format!(
-            "{} are drained and still vote, so the cluster loses its majority if they are down together; reboot and \
-             restore one at a time",
-            enumerated(&names)
-        )
-    })
+/// Refuses a drain before it begins if other drained voters make it unsafe. It would hold up their reboots too.
+fn refuse_beside_drained_voters(status: &ClusterStatus, node: &str) -> Result<(), CliError> {
+    let named = status.nodes.iter().find(|one| one.name == node);
+    let is_new = |one: &&NodeStatus| one.state != NodeState::Draining;
+    match named.filter(is_new) {
+        Some(one) if status.is_irreplaceable_voter(one) && !status.other_drained_voters(one).is_empty() => {
+            refuse_loss_of_majority(status, node)
+        }
+        _ => Ok(()),
+    }
 }
 
+/// Judges the leader's status. Drains are committed in one order, so of two at once, at least the later one sees the other.
 fn refuse_loss_of_majority(status: &ClusterStatus, node: &str) -> Result<(), CliError> {
-    if !status
-        .nodes
-        .iter()
-        .any(|one| one.name == node && status.depends_on(one))
-    {
+    let mut named = status.nodes.iter().filter(|one| one.name == node);
+    let Some(needed) = named.find(|one| status.depends_on(one)) else {
         return Ok(());
-    }
-    let remedy = match status.cluster.redundancy.voters {
-        1 => "to reboot it all the same, run the command without --wait",
-        _ => "start the voters that `revoada status` shows as down, and run the command again",
     };
+    let drained = status.other_drained_voters(needed).into_iter();
+    let drained: Vec<String> = drained.map(|one| printable(&one.name)).collect();
+    let mut hint = match status.cluster.redundancy.voters {
+        1 => "to reboot it all the same, run the command without --wait".to_owned(),
+        _ if drained.is_empty() => {
+            "start the voters that `revoada status` shows as down, and run the command again".to_owned()
+        }
+        _ => format!(
+            "drained voters count as down: run `revoada restore` for {}, and run the command again",
+            enumerated(&drained)
+        ),
+    };
+    if needed.state == NodeState::Draining {
+        hint = format!("{hint}; the drain goes on until `revoada restore {}`", shell_word(node));
+    }
     let message = format!("the cluster would lose its majority without {node}, so it is not safe to reboot");
-    let hint = format!(
-        "{remedy}; the drain goes on until `revoada restore {}`",
-        shell_word(node)
-    );
     Err(CliError::new(ErrorKind::Conflict, message).hint(hint))
 }
