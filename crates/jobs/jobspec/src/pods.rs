@@ -337,11 +337,7 @@ impl PodReader<'_> {
             share("maxSurge"),
         ) {
             ("Deployment", "Recreate", ..) => {
-                if replicas > 1 {
-                    self.found.warn(format_args!(
-                        "spec.strategy Recreate: a new Pod may start before all old ones have stopped"
-                    ));
-                }
+                group["UpdateOrder"] = revoada_scheduler::TaskGroup::STOP_ALL_FIRST.into();
                 (0, 0)
             }
             ("StatefulSet", "" | "RollingUpdate", unavailable, _) => {

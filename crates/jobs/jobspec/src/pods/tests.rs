@@ -178,7 +178,6 @@ fn a_field_that_would_not_do_what_it_says_gets_a_warning() {
     }
     let template = "{spec: {containers: [{name: c, image: i, ports: [{containerPort: 80, hostPort: 8080}]}]}}";
     for (kind, strategy) in [
-        ("Deployment", "strategy: {type: Recreate}"),
         ("Deployment", "strategy: {rollingUpdate: {maxUnavailable: 0}}"),
         ("Deployment", "strategy: {rollingUpdate: {maxSurge: 2}}"),
         ("StatefulSet", "updateStrategy: {rollingUpdate: {maxUnavailable: 2}}"),

@@ -452,7 +452,7 @@ impl JobPass<'_> {
     }
 
     /// Waits for the end of an instance's other allocation. The wait is reported only if its node does not answer.
-    fn wait_for_end(&mut self, group: &str, blocker: &Allocation) {
+    pub fn wait_for_end(&mut self, group: &str, blocker: &Allocation) {
         self.queue(group, None);
         let node = self.state.get::<WorkNode>(&blocker.node);
         if !blocker.state.status.is_terminal() && node.is_some_and(|node| node.status == WorkNodeStatus::Ready) {

@@ -52,6 +52,14 @@ impl JobPass<'_> {
                 replicas.outdated.push(index as u32);
             }
         }
+        if self.stops_all_first(
+            &mut replicas.pass,
+            &mut replicas.instances,
+            &replicas.outdated,
+            allocations,
+        ) {
+            return self.finish_group(replicas.pass, allocations);
+        }
         let canaries = self.canaries_wanted(&replicas, allocations);
         if canaries > 0 {
             replicas.fallback = Some(self.version_before_canaries(group, allocations));

@@ -137,3 +137,20 @@ fn a_new_stateful_set_waits_for_the_end_of_an_upgrade() {
     let refusal = bench.try_send(apply("StatefulSet", 1, &json!({}))).unwrap_err();
     assert!(refusal.to_string().contains("upgrade finish"));
 }
+
+#[test]
+fn a_recreated_group_starts_nothing_until_all_old_allocations_have_ended() {
+    let mut bench = SchedulerBench::new(2);
+    bench.send(run("web", 2, &json!({})));
+    bench.converge();
+    let old = bench.live();
+    let recreate = json!({"group": {"UpdateOrder": TaskGroup::STOP_ALL_FIRST, "Update": {"MaxParallel": 0}}});
+    bench.send(run("web", 2, &recreate));
+    assert_eq!(bench.live()[0].id, old[0].id);
+    bench.send(run("web", 2, &with_image(&recreate, "b")));
+    for one in &old {
+        assert!(bench.live().is_empty());
+        bench.report(one, with_status(ClientStatus::Complete));
+    }
+    assert_eq!(bench.live().len(), 2);
+}

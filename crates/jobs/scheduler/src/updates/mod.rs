@@ -4,4 +4,5 @@ pub(crate) mod changes;
 pub(crate) mod compose;
 pub(crate) mod deployments;
 pub(crate) mod fallback;
+pub(crate) mod recreate;
 pub(crate) mod start_first;
