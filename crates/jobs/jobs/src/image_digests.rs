@@ -69,6 +69,22 @@ pub(crate) async fn record(
     Ok(JobDocument::parse(value)?)
 }
 
+/// A registry without tags.
+struct NoTags;
+
+#[async_trait]
+impl PushedTags for NoTags {
+    async fn digest_of(&self, _: &str) -> io::Result<Option<String>> {
+        Ok(None)
+    }
+}
+
+/// Returns true if a job differs from a stored one at most in the builds of its images.
+pub(crate) async fn differs_only_in_builds(job: &JobDocument, stored: &JobDocument) -> bool {
+    let with_stored_builds = record(job.clone(), Some(stored), &NoTags).await;
+    with_stored_builds.is_ok_and(|job| job == *stored)
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -101,6 +117,10 @@ mod tests {
         let records: Vec<_> = tasks_of(&first).map(|(_, task)| task.meta.image.clone()).collect();
         assert_eq!(records, [Some(RecordedImage::new("shop:1", "a")), None, None]);
         assert_eq!(first.task_groups[0].tasks[0].recorded_image("shop:2"), None);
+        assert!(differs_only_in_builds(&job, &first).await);
+        let mut changed = job.to_value();
+        changed["Meta"]["other"] = "1".into();
+        assert!(!differs_only_in_builds(&JobDocument::parse(changed).unwrap(), &first).await);
         for (submitted, digest, is_same) in [
             (&job, Some("a"), true),
             (&first, Some("a"), true),

@@ -282,8 +282,14 @@ impl TermState {
             author,
             has_host_access,
         } = read_json(body).await.map_err(|error| invalid(&error))?;
-        let job = self.with_image_digests(job).await?;
         let (state, key) = (self.newest().await?, job.key());
+        let record = state.get::<JobRecord>(&key);
+        let has_finished = resource.kind == "Job" && record.is_some_and(|record| record.status == JobStatus::Dead);
+        // Only a changed file runs a finished Job again, and not a push of its image.
+        let job = match state.newest_version(&key).filter(|newest| has_finished && !newest.stop) {
+            Some(newest) if crate::image_digests::differs_only_in_builds(&job, &newest.job).await => newest.job.clone(),
+            _ => self.with_image_digests(job).await?,
+        };
         match state
             .get::<JobRecord>(&key)
             .map(|known| (&known.resource, known.status))
