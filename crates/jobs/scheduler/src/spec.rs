@@ -286,7 +286,7 @@ pub struct TaskGroup {
     pub ephemeral_disk: EphemeralDisk,
     /// The rule for a new version, with the job's merged into it.
     pub update: Option<UpdateStrategy>,
-    /// `start-first` or `stop-first`; empty for the default. Nomad does not have this field.
+    /// `start-first`, `stop-first` or [`Self::STOP_ALL_FIRST`]; empty for the default. Nomad does not have this field.
     pub update_order: String,
     /// Its routes and its ports on every node.
     pub ingress: Option<crate::GroupIngress>,

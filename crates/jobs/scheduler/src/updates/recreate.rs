@@ -36,7 +36,8 @@ impl JobPass<'_> {
         let mut running = allocations.iter().copied().filter(|one| one.may_run());
         let old = running.find(|one| {
             let is_of_purged_job = one.job_create_index != self.create_index;
-            is_of_purged_job || (one.job_version != self.version.version && self.differs(pass, one))
+            let is_replaced = outdated.contains(&one.index) || one.desired_description == UPDATED;
+            is_of_purged_job || (one.job_version != self.version.version && (is_replaced || self.differs(pass, one)))
         });
         let Some(old) = old else {
             return false;
