@@ -40,7 +40,9 @@ pub(crate) fn list(view: &ReadView) -> NomadAnswer {
     let listed = state.all::<JobRecord>().filter(|job| view.lists(&job.key));
     let reports = listed.filter_map(|job| {
         let version = state.newest_version(&job.key)?;
-        let is_application = !version.stop && matches!(version.job.kind, JobType::Service | JobType::System);
+        // A batch that waits for a lost replica needs an operator, so `health` names it too.
+        let is_service = matches!(version.job.kind, JobType::Service | JobType::System);
+        let is_application = !version.stop && (is_service || state.awaits_lost_allocation(&job.key));
         (is_application || !only_applications).then(|| job::report(state, job, version, detail, now_ns))
     });
     view.json(&json!(reports.collect::<Vec<_>>()))

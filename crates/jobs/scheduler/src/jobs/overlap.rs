@@ -140,6 +140,12 @@ impl WorkState {
         }
     }
 
+    /// Returns true if a job, or its next launch, waits for a single allocation that was lost. A launch's parent stands for it.
+    pub fn awaits_lost_allocation(&self, job: &NamespacedName) -> bool {
+        let has_own = self.allocations_of_job(job).any(|one| one.is_unconfirmed());
+        (has_own && self.parent_of(job).is_none()) || self.launch_obstacle(job).is_some()
+    }
+
     /// Returns the reason why a periodic job skips its launches, if an earlier one was lost and may still run.
     pub fn launch_obstacle(&self, job: &NamespacedName) -> Option<String> {
         let prefix = format!("{}/periodic-", job.name);

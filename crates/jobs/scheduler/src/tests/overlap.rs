@@ -96,7 +96,7 @@ fn a_cron_job_with_forbid_launches_nothing_while_a_lost_launch_may_run() {
     assert!(bench.live().is_empty());
     bench.send(stop(&lost.job.name, true));
     assert_eq!(bench.send(launch(1_120)).job, None);
-    assert!(bench.state.launch_obstacle(&key("db")).is_some());
+    assert!(bench.state.awaits_lost_allocation(&key("db")));
     bench.send(WorkCommand::PurgeNode(lost.node));
     assert!(bench.send(launch(1_180)).job.is_some());
 }
