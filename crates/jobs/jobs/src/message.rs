@@ -32,6 +32,8 @@ pub mod path {
     pub const HOST_PATHS: &str = "/host-paths";
     /// A [`ServicesRequest`](super::ServicesRequest), to the leader.
     pub const SERVICES: &str = "/services";
+    /// A [`SecretChange`](super::SecretChange), to the leader.
+    pub const SECRET: &str = "/secret";
     /// A Kubernetes Ingress, to the leader.
     pub const INGRESS: &str = "/ingress-resource";
     /// Asks the leader for the node of the allocation in the body, to which the sender may connect directly.
@@ -57,6 +59,18 @@ pub struct ResourceJob {
     pub author: String,
     /// The author has host access. It is determined only for a job with host options or with secrets.
     pub has_host_access: bool,
+}
+
+/// A Secret that a user applies. The leader answers whether a job has other values of it.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct SecretChange {
+    /// Its namespace as it is stored, which may be empty.
+    pub namespace: String,
+    /// Its values, by their keys in the variables of jobs.
+    pub values: StringMap,
+    pub has_host_access: bool,
+    /// The leader only checks it.
+    pub is_trial: bool,
 }
 
 /// The Services that a user applies. The sender has checked the user's permissions.

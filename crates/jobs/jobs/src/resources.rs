@@ -4,6 +4,8 @@
 //! whose resource is gone. Rejected: a controller that watches the resources. It would start what was stored before this API
 //! was switched on or by a restore, and would not know on whose behalf.
 
+mod secrets;
+
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
@@ -338,6 +340,8 @@ impl StoreBackend for RunningBackend {
             .collect();
         Box::pin(self.service.try_ingresses(&ingresses)).await?;
         ingresses.retain(|_| !request.dry_run);
+        let mut secrets = Box::pin(self.try_secrets(&request.resources)).await?;
+        secrets.retain(|_| !request.dry_run);
         let results = match request
             .resources
             .iter()
@@ -346,6 +350,7 @@ impl StoreBackend for RunningBackend {
             true => Box::pin(self.apply_work(request)).await?,
             false => self.inner.apply(request).await?,
         };
+        Box::pin(self.deliver_secrets(&secrets)).await?;
         Box::pin(self.service.record_ingresses(ingresses, &results)).await?;
         Ok(results)
     }

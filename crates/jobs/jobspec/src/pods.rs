@@ -15,6 +15,7 @@ mod placement;
 mod probes;
 mod protections;
 mod reader;
+mod secrets;
 mod service;
 #[cfg(test)]
 mod tests;

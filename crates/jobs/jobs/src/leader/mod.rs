@@ -17,6 +17,7 @@ mod migration;
 mod network;
 mod probe;
 mod reports;
+mod secrets;
 mod stale_copy;
 mod term;
 mod untrusted;

@@ -209,6 +209,12 @@ fn a_fence_annotation_that_fences_nothing_is_refused() {
 }
 
 #[test]
+fn a_secret_by_itself_has_the_keys_that_its_pods_read() {
+    let values = PodJob::values_of_secret("login", &json!({"stringData": {"password": "hunter2"}}));
+    assert_eq!(values, translate(&yaml(DATABASE)).unwrap().secrets);
+}
+
+#[test]
 fn secrets_stay_out_of_the_job_and_text_stays_literal() {
     let resource = yaml(DATABASE);
     let job = admitted(&resource);
