@@ -98,3 +98,46 @@ async fn a_watchdog_that_cannot_reset_the_machine_holds_back_only_exclusive_work
 async fn exclusive_work_never_runs_twice_in_thirty_power_losses_and_partitions() {
     never_twice(30).await;
 }
+
+#[tokio::test]
+async fn the_writer_of_a_shared_volume_waits_until_its_cut_off_node_reports_its_end() {
+    if let Some(why) = Hosts::missing() {
+        return not_run("jobs::exclusive", &why);
+    }
+    let hosts = Hosts::new(3);
+    let mut rig = JobsRig::prepare_on(&hosts, "quorum-3m");
+    let (lock, starts, folder) = (
+        rig.file("lock", ""),
+        rig.file("starts", ""),
+        tempfile::tempdir().unwrap(),
+    );
+    for node in &mut rig.cluster.nodes {
+        let nas = serde_json::from_value(json!({"path": folder.path(), "shared": true})).unwrap();
+        node.config
+            .jobs
+            .get_or_insert_default()
+            .volumes
+            .insert("nas".to_owned(), nas);
+    }
+    rig.start().await;
+    let script = format!(
+        "exec 9< {}; if flock -n 9; then echo alone; else echo twice; fi >> {}; exec sleep 3600",
+        lock.display(),
+        starts.display()
+    );
+    let mut job = raw_job("db", &script);
+    job["TaskGroups"][0]["Volumes"] = json!({"nas": {"Name": "nas", "Type": "host", "Source": "nas"}});
+    rig.submit(0, &job).await;
+    let started = started_after(&starts, 0).await;
+    let lost = rig.node_of(&rig.runs(0, "db", 1).await[0]);
+    hosts.cut(&[lost]);
+    until("health names the remedies", MOVES_WITHIN, async || {
+        let health = super::rig::printed(&rig.command((lost + 1) % 3, &["health"]).output().unwrap());
+        let words = Vec::from_iter(health.split_whitespace()).join(" ");
+        words.contains("bring that node back").then_some(()).ok_or(health)
+    })
+    .await;
+    assert_eq!(fs::read_to_string(&starts).unwrap(), "alone\n");
+    hosts.heal();
+    started_after(&starts, started).await;
+}
