@@ -118,12 +118,19 @@ pub struct ComposeModel {
 }
 
 impl ComposeModel {
-    /// Returns the services without profiles, and those with an enabled one. See [`ComposeInput::profiles`].
-    pub fn enabled_services(&self, profiles: &[String]) -> Vec<&str> {
+    /// Returns the enabled profiles. See [`ComposeInput::profiles`].
+    pub fn enabled_profiles<'a>(&'a self, profiles: &'a [String]) -> Vec<&'a str> {
         let mut profiles: Vec<&str> = profiles.iter().map(String::as_str).collect();
         if let (true, Some(listed)) = (profiles.is_empty(), self.variables.get("COMPOSE_PROFILES")) {
             profiles = listed.split(',').map(str::trim).collect();
         }
+        profiles.retain(|name| !name.is_empty());
+        profiles
+    }
+
+    /// Returns the services without profiles, and those with an enabled one.
+    pub fn enabled_services(&self, profiles: &[String]) -> Vec<&str> {
+        let profiles = self.enabled_profiles(profiles);
         let unreported = ComposeReport::default();
         let is_enabled = |service: &Value| {
             let own = ComposeField::root(&service["profiles"], &unreported).texts();

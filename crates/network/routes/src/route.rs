@@ -269,6 +269,14 @@ impl AuthServer {
 }
 
 impl Middleware {
+    /// Returns true if it keeps some clients out.
+    pub const fn is_guard(&self) -> bool {
+        matches!(
+            self,
+            Self::BasicAuth { .. } | Self::ForwardAuth { .. } | Self::AllowList(_)
+        )
+    }
+
     fn bytes(&self) -> usize {
         fn sum<'a>(texts: impl IntoIterator<Item = &'a String>) -> usize {
             texts.into_iter().map(|text| text.len() + 4).sum()
@@ -321,13 +329,7 @@ impl HttpRoute {
 
     /// Returns true if it keeps some clients from its service.
     pub(crate) fn is_guarded(&self) -> bool {
-        let guards = |middleware: &Middleware| {
-            matches!(
-                middleware,
-                Middleware::BasicAuth { .. } | Middleware::ForwardAuth { .. } | Middleware::AllowList(_)
-            )
-        };
-        self.blocked().is_some() || self.middlewares.iter().any(guards)
+        self.blocked().is_some() || self.middlewares.iter().any(Middleware::is_guard)
     }
 
     /// Describes its parts that need host access.

@@ -7,6 +7,7 @@ pub(crate) mod garbage;
 pub(crate) mod instances;
 pub(crate) mod overlap;
 pub(crate) mod pass;
+pub(crate) mod project_inputs;
 pub(crate) mod replicas;
 pub(crate) mod reschedule;
 pub(crate) mod submissions;

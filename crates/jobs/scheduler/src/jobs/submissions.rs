@@ -415,7 +415,7 @@ impl WorkState {
                 job,
                 single,
                 author,
-                source: None,
+                source: super::project_inputs::inherited_source(&[&newest.source]),
                 ..(*newest).clone()
             });
             outcome = self.evaluate_job(key, EvaluationCause::SCALING);

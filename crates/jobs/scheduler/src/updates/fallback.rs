@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 use super::changes::needs_new_allocations;
+use crate::jobs::project_inputs::inherited_source;
 use crate::jobs::submissions::edited;
 use crate::volumes::commands::GroupMounts;
 use crate::volumes::data_claims::{NAMED_VOLUME, has_started, volumes_of};
@@ -85,7 +86,7 @@ impl WorkState {
         FallbackVersion {
             version: JobVersion {
                 job: mixed.unwrap_or_else(|_| newest.job.clone()),
-                source: None,
+                source: inherited_source(&[&target.source, &newest.source]),
                 ..target.clone()
             },
             kept_groups: kept.iter().map(|group| group.name.clone()).collect(),

@@ -131,3 +131,36 @@ async fn a_port_leads_a_check_neither_to_another_machine_nor_to_another_program(
     let checks = format!("/v1/client/allocation/{}/checks", allocation["ID"].as_str().unwrap());
     shows(&checks, "open only for UDP").await;
 }
+
+#[tokio::test]
+async fn a_command_without_a_former_file_or_profile_asks_before_it_removes_a_service() {
+    let mut rig = JobsRig::prepare("solo", 1);
+    rig.start().await;
+    let (web, mail) = (
+        "{image: localhost/a, scale: 0}",
+        "{image: localhost/b, scale: 0, profiles: [mail]}",
+    );
+    rig.file(
+        "compose.yaml",
+        &format!("{{name: shop, services: {{web: {web}, mail: {mail}}}}}"),
+    );
+    rig.file("more.yaml", &format!("services: {{extra: {web}}}"));
+    let plain = ["apply", "-f", "compose.yaml"];
+    rig.revoada(0, &[&plain[..], &["-f", "./more.yaml", "--profile", "mail"]].concat());
+    rig.revoada(0, &[&plain[..], &["-f", "more.yaml", "--profile", "mail"]].concat());
+    let question =
+        "the file more.yaml and the profile mail, and this one removes the service extra and the service mail";
+    for (command, code) in [
+        (&plain[..], 2),
+        (&["deploy", "--yes"][..], 2),
+        (&["deploy", "--dry-run"][..], 0),
+    ] {
+        let output = rig.command(0, command).output().unwrap();
+        let text = printed(&output);
+        assert_eq!(output.status.code(), Some(code), "{text}");
+        assert!(text.contains(question) && text.contains("--allow-removal"), "{text}");
+    }
+    rig.revoada(0, &[&plain[..], &["--allow-removal"]].concat());
+    let job = rig.call(0, "GET", "/v1/job/shop", &Value::Null).unwrap();
+    assert_eq!(job["TaskGroups"].as_array().unwrap().len(), 1);
+}

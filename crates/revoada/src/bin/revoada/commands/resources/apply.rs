@@ -23,6 +23,7 @@ use super::{files, kinds, target};
 use crate::commands::apps::job::api::NamedJob;
 use crate::commands::apps::job::input::{ComposeArguments, PreparedJob};
 use crate::commands::apps::job::job_variables::JobFileArguments;
+use crate::commands::apps::job::lacking_inputs::RemovalAnswer;
 use crate::commands::apps::job::rollout::{self, RolloutWatch};
 use crate::commands::apps::job::runners::is_work_kind;
 use crate::commands::apps::job::submit;
@@ -88,6 +89,8 @@ pub struct ApplyArguments {
     pub compose: ComposeArguments,
     #[command(flatten)]
     pub variables: JobFileArguments,
+    #[command(flatten)]
+    pub removal: RemovalAnswer,
     #[command(flatten)]
     pub volumes: VolumeAnswers,
     /// Program that may have old volumes of a Compose project [default: docker, podman]

@@ -26,6 +26,7 @@ use self::rollback::EarlierState;
 use super::image::name::CLUSTER_REGISTRY;
 use super::job::api::{self, NamedJob};
 use super::job::input::{ComposeArguments, cannot_run};
+use super::job::lacking_inputs::RemovalAnswer;
 use super::job::rollout::{self, RolloutOutcome, RolloutWatch};
 use super::job::runners::WorkRunners;
 use super::job::volume_checks::{VolumeAnswers, VolumeChecks};
@@ -80,6 +81,8 @@ pub struct DeployArguments {
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
+    removal: RemovalAnswer,
+    #[command(flatten)]
     volumes: VolumeAnswers,
     #[command(flatten)]
     large_paths: LargePaths,
@@ -132,6 +135,7 @@ pub async fn run(context: &CommandContext, arguments: &DeployArguments) -> Comma
     let cluster = compose_cluster::ask(context, &named).await?;
     let prepare = |cluster: &ComposeCluster| document.prepare(&model, compose, namespace, cluster);
     let mut prepared = Box::pin(relative::translate(context, &cluster, prepare)).await?;
+    Box::pin(arguments.removal.check(context, &mut prepared, *dry_run)).await?;
     Box::pin(secret::fill_external(context, &mut prepared)).await?;
     let options = RelativeOptions {
         answers: &arguments.relative,

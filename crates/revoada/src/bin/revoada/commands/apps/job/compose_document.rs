@@ -7,7 +7,7 @@ use revoada_jobspec::compose::{
     ComposeCluster, ComposeFolder, ComposeInput, ComposeModel, ComposeSource, compose_job_name, load_compose,
     project_variables, translate_compose,
 };
-use revoada_scheduler::StringMap;
+use revoada_scheduler::{ProjectInputs, StringMap};
 
 use super::api::{self, NamedJob};
 use super::input::{ComposeArguments, PreparedJob, cannot_run};
@@ -200,6 +200,12 @@ impl ComposeDocument {
         let mut prepared = PreparedJob::new(translated.job, namespace, &self.described())?;
         prepared.relative = translated.relative;
         prepared.secrets = translated.secrets;
+        let (folder, profiles) = (self.folder()?, model.enabled_profiles(&arguments.profiles));
+        let inputs = ProjectInputs {
+            files: self.paths.iter().map(|path| path_in_project(&folder, path)).collect(),
+            profiles: profiles.into_iter().map(str::to_owned).collect(),
+        };
+        prepared.submission = inputs.to_submission();
         prepared.warnings = [
             self.skipped_files(&model.variables),
             translated.warnings,
@@ -240,4 +246,19 @@ fn override_files(path: &Path) -> Vec<PathBuf> {
     };
     let names = |stem| ["yaml", "yml"].map(|extension| path.with_file_name(format!("{stem}.override.{extension}")));
     stems.into_iter().flat_map(names).collect()
+}
+
+/// Returns the path of a file from the project's `folder`, which is the same in every checkout; `-` for stdin and pipes.
+fn path_in_project(folder: &Path, path: &Path) -> String {
+    // A file that is a link keeps its own name.
+    let parent = Path::new(".").join(path.parent().unwrap_or(Path::new("")));
+    let (Ok(parent), Some(name), true) = (parent.canonicalize(), path.file_name(), path.is_file()) else {
+        return "-".to_owned();
+    };
+    let whole = parent.join(name);
+    let from_above = |(steps, above): (usize, &Path)| {
+        let rest = whole.strip_prefix(above).ok()?;
+        Some(format!("{}{}", "../".repeat(steps), rest.display()))
+    };
+    folder.ancestors().enumerate().find_map(from_above).unwrap_or_default()
 }

@@ -13,6 +13,7 @@ pub mod exec;
 pub mod history;
 pub mod input;
 pub mod job_variables;
+pub mod lacking_inputs;
 mod log_text;
 pub mod logs;
 pub mod one_off;

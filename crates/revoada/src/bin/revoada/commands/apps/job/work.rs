@@ -109,6 +109,7 @@ impl AppliedWork {
                 let prepare =
                     |cluster: &ComposeCluster| document.prepare(&model, &arguments.compose, namespace, cluster);
                 let mut job = Box::pin(relative::translate(context, &cluster, prepare)).await?;
+                Box::pin(arguments.removal.check(context, &mut job, arguments.dry_run)).await?;
                 super::secret::fill_external(context, &mut job).await?;
                 let options = RelativeOptions {
                     answers: &arguments.relative,
