@@ -57,17 +57,17 @@ async fn two_projects_in_folders_of_the_same_name_are_not_merged() {
 }
 
 #[tokio::test]
-async fn a_file_that_repeats_a_service_in_a_job_of_its_own_gets_a_warning() {
+async fn a_file_that_repeats_a_service_in_a_job_of_its_own_is_refused() {
     let mut rig = JobsRig::prepare("solo", 1);
     rig.start().await;
     rig.file("compose.yaml", "{name: shop, services: {web: {image: localhost/a}}}");
-    for (service, is_warned) in [("web", true), ("other", false)] {
+    for (service, is_refused) in [("web", true), ("other", false)] {
         let text = format!("{{name: prod, services: {{{service}: {{image: localhost/b}}}}}}");
         rig.file("prod.yaml", &text);
         let apply = ["apply", "--dry-run", "-f", "compose.yaml", "-f", "prod.yaml"];
         let output = printed(&rig.command(0, &apply).output().unwrap());
-        assert!(output.contains("Job/prod"), "{output}");
-        assert_eq!(output.contains("both jobs run a service"), is_warned, "{output}");
+        assert_eq!(output.contains("Job/prod"), !is_refused, "{output}");
+        assert_eq!(output.contains("both jobs would run a service"), is_refused, "{output}");
     }
 }
 

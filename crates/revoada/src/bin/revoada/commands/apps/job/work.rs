@@ -75,7 +75,7 @@ impl AppliedWork {
             return Err(CliError::invalid(message).hint("give the variables defaults in the job file"));
         }
         refuse_shared_projects(&compose, arguments)?;
-        warn_of_unmerged_overrides(context, &compose)?;
+        refuse_unmerged_overrides(&compose)?;
         let volumes = VolumeChecks {
             context,
             answers: arguments.volumes,
@@ -152,18 +152,19 @@ impl AppliedWork {
     }
 }
 
-/// Warns of each file that becomes a job of its own, although it looks like an override of an earlier one.
-fn warn_of_unmerged_overrides(context: &CommandContext, compose: &[ComposeInputFile]) -> Result<(), CliError> {
+/// Refuses a file that would become a job of its own, although it looks like an override of an earlier one.
+fn refuse_unmerged_overrides(compose: &[ComposeInputFile]) -> Result<(), CliError> {
     for (at, later) in compose.iter().enumerate() {
         for earlier in &compose[..at] {
             if let Some(service) = earlier.document.service_redefined_by(&later.document)? {
-                context.out.warn(&printable(&format!(
-                    "{} is not merged with {}, so both jobs run a service {service}; to merge them, name each file with -f \
-                     and pass --project-name",
+                let message = format!(
+                    "{} is not merged with {}, so both jobs would run a service {service}",
                     later.document.described(),
                     earlier.document.described(),
-                )));
-                break;
+                );
+                return Err(CliError::invalid(message).hint(
+                    "to merge them, name each file with -f and pass --project-name; for two jobs, run `apply` once for each",
+                ));
             }
         }
     }
