@@ -34,6 +34,7 @@ pub async fn build_and_push(
     let targets = builds.iter().map(|build| ClusterImageName::of(&build.image));
     let targets = targets.collect::<Result<Vec<_>, _>>()?;
     let (engine, platform) = (LocalEngine::find(engine).await?, foreign_platform(context).await);
+    let (loads, mut results) = (engine.needs_load().await, Vec::new());
     for one in builds {
         let platform = one.platform.as_ref().or(platform.as_ref());
         let target = platform.map(|platform| format!(" for {platform}")).unwrap_or_default();
@@ -41,12 +42,12 @@ pub async fn build_and_push(
             context,
             &format!("{}: building{target} with {}", one.service, engine.name()),
         );
-        build(&engine, one, folder, platform).await?;
+        results.push(build(&engine, one, folder, platform, loads).await?);
     }
     let mut images = Vec::new();
-    for (one, target) in builds.iter().zip(&targets) {
+    for ((one, target), result) in builds.iter().zip(&targets).zip(&results) {
         progress(context, &format!("{}: pushing", one.service));
-        let pushed = push(context, &engine, &one.image, target).await?;
+        let pushed = push(context, &engine, result, target).await?;
         progress(context, &format!("{}: {}", one.service, pushed.describe()));
         images.push(pushed);
     }
@@ -75,14 +76,19 @@ async fn foreign_platform(context: &CommandContext) -> Option<String> {
     foreign
 }
 
+/// Builds an image, and returns the name by which the engine exports exactly that build.
 async fn build(
     engine: &LocalEngine,
     build: &ComposeBuild,
     folder: &Path,
     platform: Option<&String>,
-) -> Result<(), CliError> {
+    loads: bool,
+) -> Result<String, CliError> {
+    let id_file = tempfile::NamedTempFile::new().map_err(|error| CliError::temporary_file(&error))?;
     let mut command = engine.command();
     command.arg("build").arg(format!("--tag={}", build.image));
+    command.arg(format!("--iidfile={}", id_file.path().display()));
+    command.args(loads.then_some("--load"));
     if engine.is_podman {
         // Its default format drops the instructions HEALTHCHECK and SHELL.
         command.arg("--format=docker");
@@ -103,7 +109,19 @@ async fn build(
         .envs(&build.environment)
         .stdout(io::stderr());
     let why = match command.status().await {
-        Ok(status) if status.success() => return Ok(()),
+        Ok(status) if status.success() => {
+            let written = std::fs::read_to_string(id_file.path()).unwrap_or_default();
+            let id = written.trim().trim_start_matches("sha256:");
+            if !id.is_empty() && engine.has_image(id).await {
+                return Ok(id.to_owned());
+            }
+            // Docker's containerd store may know the image by another digest, and a snap has its own /tmp. The load has
+            // just moved the tag.
+            if loads {
+                return Ok(build.image.clone());
+            }
+            format!("{} does not have the image that it has built", engine.name())
+        }
         Ok(status) => format!("{} build ended with {status}", engine.name()),
         Err(error) => format!("cannot run {}: {error}", engine.name()),
     };

@@ -88,6 +88,22 @@ impl LocalEngine {
         command
     }
 
+    /// Returns true if its builder is buildx, which may keep a result in its own cache unless it gets `--load`.
+    pub async fn needs_load(&self) -> bool {
+        !self.is_podman
+            && self
+                .ask(&["build", "--help"])
+                .await
+                .is_ok_and(|help| help.contains("--load"))
+    }
+
+    /// Returns true if it has the image with this id.
+    pub async fn has_image(&self, id: &str) -> bool {
+        self.ask(&["image", "inspect", "--format={{.Id}}", "--", id])
+            .await
+            .is_ok()
+    }
+
     /// Returns the output of a question, or the reason why there is none.
     async fn ask(&self, question: &[&str]) -> Result<String, String> {
         let answer = tokio::time::timeout(QUESTION_TIME, self.command().args(question).output()).await;
