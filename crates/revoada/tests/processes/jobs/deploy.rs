@@ -122,6 +122,9 @@ async fn deploy_builds_pushes_only_new_layers_and_returns_from_a_version_that_cr
         .iter()
         .filter(|one| one["Name"] == "shop.web[1]");
     assert_eq!(second.count(), 1, "the second replica was replaced: {deployed}");
+    let job = rig.call(0, "GET", "/v1/job/shop", &Value::Null).unwrap();
+    let constraints = job["TaskGroups"][0]["Constraints"].to_string();
+    assert!(constraints.contains("${attr.cpu.arch}"), "{constraints}");
     let again = report(
         &as_user(&rig, "edit", "revoada image push localhost:5555/shop-web -ojson"),
         0,

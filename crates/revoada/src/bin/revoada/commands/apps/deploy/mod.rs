@@ -2,6 +2,7 @@
 //!
 //! The files are validated before anything is built or switched on, so a mistake in them changes nothing.
 
+mod architectures;
 mod build;
 mod discovery;
 mod rollback;
@@ -22,6 +23,7 @@ use revoada_scheduler::DEFAULT_NAMESPACE;
 use serde::Serialize;
 use serde_json::json;
 
+use self::architectures::BuiltServices;
 use self::rollback::EarlierState;
 use super::image::name::CLUSTER_REGISTRY;
 use super::job::api::{self, NamedJob};
@@ -113,6 +115,7 @@ pub async fn run(context: &CommandContext, arguments: &DeployArguments) -> Comma
         namespace: namespace.filter(|name| *name != DEFAULT_NAMESPACE),
         is_skipped: arguments.no_build,
     };
+    let built = BuiltServices::of(&model);
     let builds = take_builds(&mut model, settings).map_err(|invalid| cannot_run(&document.described(), invalid))?;
     context.name_target()?;
     let mut volumes = VolumeChecks {
@@ -146,6 +149,7 @@ pub async fn run(context: &CommandContext, arguments: &DeployArguments) -> Comma
     Box::pin(volumes.of_project(&mut prepared, &model)).await?;
     Box::pin(arguments.large_paths.before_job(context, &prepared.job, *dry_run)).await?;
     if *dry_run {
+        Box::pin(built.constrain(context, &model, &mut prepared.job)).await?;
         let planned = Box::pin(submit::submit(context, &prepared, None, true)).await?;
         let services: Vec<&str> = builds.iter().map(|build| build.service.as_str()).collect();
         let mut report =
@@ -164,6 +168,7 @@ pub async fn run(context: &CommandContext, arguments: &DeployArguments) -> Comma
         arguments.engine.as_deref(),
     ))
     .await?;
+    Box::pin(built.constrain(context, &model, &mut prepared.job)).await?;
     let earlier = Box::pin(EarlierState::read(context, &prepared)).await?;
     let submitted = Box::pin(submit::submit(context, &prepared, None, false)).await?;
     let watch = RolloutWatch {
