@@ -5,6 +5,7 @@ pub(crate) mod agent;
 pub(crate) mod allocations;
 pub(crate) mod client;
 pub(crate) mod deployments;
+mod dry_run;
 pub(crate) mod event_stream;
 mod event_text;
 mod filter;

@@ -215,7 +215,8 @@ pub(crate) async fn register(call: &mut NomadCall, body: Body, path_id: Option<&
     call.written(&outcome, merged(registration_fields(&outcome), more))
 }
 
-/// Answers with the effect that a submission would have. It starts nothing, so it needs no host access.
+/// Answers with the effect that a submission would have. It starts nothing, so it needs no host access
+/// unless it is a dry run.
 pub(crate) async fn plan(call: &mut NomadCall, body: Body, path_id: &str) -> NomadAnswer {
     let mut submitted = SubmittedJob::read(call, body, Some(path_id)).await?;
     let state = call.newest().await?;
@@ -225,6 +226,7 @@ pub(crate) async fn plan(call: &mut NomadCall, body: Body, path_id: &str) -> Nom
     let AdmittedJob { job, mut warnings } = submitted.admitted?;
     require_pool(&state, &job)?;
     require_images(call, &standing, &job)?;
+    let state = Box::pin(super::dry_run::check(call, state, &job, &mut submitted.fields)).await?;
     warnings.extend(route_warnings(call, &state, &job).await?);
     let job = call.cluster().with_image_digests(job).await?;
     warnings.extend(mirrors::check_job(call, &state, &job).await?);

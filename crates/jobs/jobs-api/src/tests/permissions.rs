@@ -259,3 +259,16 @@ async fn changes_and_denials_are_audited_without_their_contents() {
     ];
     assert_eq!(lines, expected);
 }
+
+#[tokio::test]
+async fn a_dry_run_is_refused_where_its_submission_would_be() {
+    let api = Fixture::start().await;
+    let editor = api.user("ed", "edit", "default").await;
+    let body = |as_submission: bool| json!({"Job": job("host", "raw_exec"), "AsSubmission": as_submission}).to_string();
+    api.ask(&editor, "PUT /v1/job/host/plan", &body(false)).await.json();
+    let found = api.ask(&editor, "PUT /v1/job/host/plan", &body(true)).await.describe();
+    assert!(found.contains("create hostaccess.revoada.dev"), "{found}");
+    let in_new_namespace = "PUT /v1/job/host/plan?namespace=new";
+    let plan = api.ask(&api.root, in_new_namespace, &body(true)).await.json();
+    assert_eq!(plan["JobModifyIndex"], 0);
+}

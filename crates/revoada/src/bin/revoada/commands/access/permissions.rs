@@ -3,8 +3,10 @@
 //! Trying the request instead would leave a refusal in the audit log, although the command succeeds.
 
 use revoada_core::access::{AccessRequest, AccessVerb, JOBS_GROUP};
+use revoada_core::error::ErrorKind;
 
 use crate::connect::CommandContext;
+use crate::failure::CliError;
 
 /// Returns false if the cluster would refuse the request.
 pub async fn may(context: &CommandContext, request: AccessRequest<'_>) -> bool {
@@ -43,4 +45,13 @@ pub async fn may_read_secrets(context: &CommandContext, namespace: &str, path: &
         name: path,
     };
     may(context, request).await
+}
+
+/// Returns the refusal that a later request would get, for a dry run or before slow work.
+pub async fn require_in_advance(context: &CommandContext, request: AccessRequest<'_>) -> Result<(), CliError> {
+    let message = format!("your roles do not allow you to {request}");
+    match may(context, request).await {
+        true => Ok(()),
+        false => Err(CliError::new(ErrorKind::Denied, message)),
+    }
 }

@@ -21,6 +21,15 @@ use crate::failure::CliError;
 /// The most nodes that are asked for their architecture.
 const ASKED_NODES_MAX: usize = 8;
 
+/// Refuses builds that the user may not push.
+pub async fn require_pushes(context: &CommandContext, builds: &[ComposeBuild]) -> Result<(), CliError> {
+    for build in builds {
+        let target = ClusterImageName::of(&build.image)?;
+        permissions::require_in_advance(context, target.permission(AccessVerb::Create)).await?;
+    }
+    Ok(())
+}
+
 /// Builds all images before it pushes the first, so that a failed build changes nothing in the cluster.
 pub async fn build_and_push(
     context: &CommandContext,

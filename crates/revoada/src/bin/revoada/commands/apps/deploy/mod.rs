@@ -135,6 +135,7 @@ pub async fn run(context: &CommandContext, arguments: &DeployArguments) -> Comma
         Box::pin(volumes.of_first_project(first, &model)).await?;
         Box::pin(switch_on::offer(context, arguments.yes)).await?;
     }
+    Box::pin(build::require_pushes(context, &builds)).await?;
     let cluster = compose_cluster::ask(context, &named).await?;
     let prepare = |cluster: &ComposeCluster| document.prepare(&model, compose, namespace, cluster);
     let mut prepared = Box::pin(relative::translate(context, &cluster, prepare)).await?;

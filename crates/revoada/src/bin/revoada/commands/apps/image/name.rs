@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use revoada_core::access::{AccessRequest, AccessVerb, GROUP, IMAGES};
 use revoada_core::image_name::{DOCKER_HUB, RegistryAndPath};
 
 use crate::failure::CliError;
@@ -39,6 +40,17 @@ impl ClusterImageName {
         }
         let (repository, tag) = (repository.to_owned(), tag.to_owned());
         Ok(Self { repository, tag })
+    }
+
+    /// Asks for a verb on its repository, whose namespace is the first component of its name.
+    pub fn permission(&self, verb: AccessVerb) -> AccessRequest<'_> {
+        AccessRequest {
+            verb,
+            group: GROUP,
+            resource: IMAGES,
+            namespace: self.repository.split_once('/').map_or("default", |(first, _)| first),
+            name: &self.repository,
+        }
     }
 }
 

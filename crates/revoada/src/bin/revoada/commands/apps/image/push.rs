@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use revoada::client::{Client, ClientError};
 use revoada_content::ImageDigest;
-use revoada_core::access::{AccessRequest, AccessVerb, GROUP, IMAGES};
+use revoada_core::access::AccessVerb;
 use revoada_core::error::ErrorKind;
 use revoada_core::text::{byte_size, counted};
 use revoada_system::task;
@@ -213,15 +213,7 @@ async fn send_layer(
 /// Returns layers of the repository by the digests of their plain bytes. Those of the target's tag win, so that an unchanged
 /// image keeps its digest. It only saves work, so an image that cannot be read is left out.
 async fn known_layers(client: &Client, target: &ClusterImageName) -> BTreeMap<ImageDigest, LayerDescriptor> {
-    let repository = &*target.repository;
-    let reading = AccessRequest {
-        verb: AccessVerb::Get,
-        group: GROUP,
-        resource: IMAGES,
-        namespace: repository.split_once('/').map_or("default", |(first, _)| first),
-        name: repository,
-    };
-    if !client.may(reading).await {
+    if !client.may(target.permission(AccessVerb::Get)).await {
         return BTreeMap::new();
     }
     let images = client.images().await.unwrap_or_default();

@@ -8,6 +8,7 @@ use revoada::client::nomad::NomadRequest;
 use revoada::client::nomad_answers::{
     Evaluation, FailedPlacements, Job, JobChange, JobGroup, PlannedUpdates, Variable,
 };
+use revoada_core::access::{AccessRequest, AccessVerb};
 use revoada_core::error::ErrorKind;
 use revoada_jobspec::compose::secrets_path;
 use revoada_scheduler::{GroupFields, JobFields, JobOrigin, MetaFields as _, StringMap, VolumeOfImage};
@@ -187,14 +188,17 @@ async fn plan(
     if_revision: Option<u64>,
 ) -> Result<(JobChange, ApplyAction), CliError> {
     let named = &prepared.named;
-    let body = json!({"Job": prepared.job, "Diff": true});
+    let is_imported = |name: &&String| prepared.old_project.as_ref().is_some_and(|old| old.provides(name));
+    let external: Vec<&String> = prepared
+        .external_volumes
+        .iter()
+        .filter(|name| !is_imported(name))
+        .collect();
+    let body = json!({"Job": prepared.job, "Diff": true, "AsSubmission": true, "ExternalVolumes": external});
     let request = NomadRequest::put(&["job", &named.name, "plan"], &body).repeatable();
     let answer = match named.call(context, request).await {
-        // Nothing can be planned in a namespace that only the submission will create.
-        Err(error)
-            if matches!(error.kind(), ErrorKind::Invalid | ErrorKind::NotFound)
-                && lacks_namespace(context, named).await =>
-        {
+        // A leader of 0.8.0 plans nothing in a namespace that only the submission will create.
+        Err(error) if error.failure.message.contains("is in nonexistent namespace") => {
             note(printable(&format!(
                 "the namespace {} will be created; placement is not planned",
                 named.namespace
@@ -206,9 +210,20 @@ async fn plan(
         answer => answer?,
     };
     expect_revision(if_revision, answer.job_modify_index)?;
+    let changed = changed_secrets(context, prepared).await?;
+    for path in &changed {
+        let writing = AccessRequest {
+            verb: AccessVerb::Create,
+            group: "",
+            resource: "secrets",
+            namespace: &named.namespace,
+            name: path,
+        };
+        crate::commands::access::permissions::require_in_advance(context, writing).await?;
+    }
     let action = match &*answer.diff.kind {
         "Added" => ApplyAction::Created,
-        "None" if changed_secrets(context, prepared).await?.is_empty() => ApplyAction::Unchanged,
+        "None" if changed.is_empty() => ApplyAction::Unchanged,
         _ => ApplyAction::Updated,
     };
     Ok((answer, action))
