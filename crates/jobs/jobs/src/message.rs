@@ -28,8 +28,8 @@ pub mod path {
     pub const LEADER: &str = "/leader";
     /// A [`ResourceJob`](super::ResourceJob), to the leader.
     pub const RESOURCE: &str = "/resource";
-    /// The job of a resource that is not stored yet, whose host paths the leader only checks.
-    pub const HOST_PATHS: &str = "/host-paths";
+    /// The same for a resource that is not stored yet. The leader only says whether it would accept the job.
+    pub const RESOURCE_TRIAL: &str = "/resource-trial";
     /// A [`ServicesRequest`](super::ServicesRequest), to the leader.
     pub const SERVICES: &str = "/services";
     /// A [`SecretChange`](super::SecretChange), to the leader.

@@ -16,7 +16,7 @@ use revoada_core::access::{AccessRequest, AccessSubject, AccessVerb, GROUP, HOST
 use revoada_core::resource::{KindSelector, Resource, ResourceRef};
 use revoada_core::versions::{Authorship, RecordedVersion};
 use revoada_jobspec::{JobTarget, PodJob, ReferencedDocuments, admit_job, host_options, job_of_resource, runs_as_job};
-use revoada_scheduler::{JobDocument, JobResource};
+use revoada_scheduler::JobResource;
 use revoada_store::access::AccessControl;
 use revoada_store::versions::ResourceVersions;
 use revoada_store::{
@@ -148,7 +148,7 @@ impl RunningBackend {
             jobs.push((position, self.job_of(resource, &request.resources).await?));
         }
         for (_, job) in &jobs {
-            self.check_host_paths(&job.job).await?;
+            self.try_job(job).await?;
         }
         let services = self.services_of(&request.resources).await?;
         let dry_run = request.dry_run;
@@ -181,13 +181,13 @@ impl RunningBackend {
         Ok(results)
     }
 
-    /// Returns an error if the leader would refuse a job for its host paths. A leader of 0.8.0 cannot be asked.
-    async fn check_host_paths(&self, job: &JobDocument) -> Result<(), StoreError> {
-        if !job.writes_host_paths() || self.settings.consensus.feature_level() < FeatureLevel::NEWEST {
+    /// Returns an error if the leader would refuse a job. A leader of 0.8.0 cannot be asked.
+    async fn try_job(&self, job: &ResourceJob) -> Result<(), StoreError> {
+        if self.settings.consensus.feature_level() < FeatureLevel::NEWEST {
             return Ok(());
         }
         let body = encode(job);
-        let mut request = || post(path::HOST_PATHS, body.clone());
+        let mut request = || post(path::RESOURCE_TRIAL, body.clone());
         let answer = self.service.ask_leader(&mut request, true).await;
         if answer.status().is_success() {
             return Ok(());

@@ -98,7 +98,7 @@ impl LeadingTerm {
             path::IMAGES => term.images(request.into_body()).await,
             path::HAS_VOLUME => term.has_volume(request.into_body()).await,
             path::RESOURCE => term.run_resource(request.into_body()).await,
-            path::HOST_PATHS => term.try_host_paths(request.into_body()).await,
+            path::RESOURCE_TRIAL => term.try_resource(request.into_body()).await,
             path::SECRET => term.change_secret(request.into_body()).await,
             path::SERVICES => term.put_services(request.into_body()).await,
             path::INGRESS => crate::ingress_submission::IngressSubmission::answer(&**term, request.into_body()).await,

@@ -9,7 +9,6 @@ mod batch;
 mod fenced_nodes;
 #[cfg(test)]
 mod fixtures;
-mod host_paths;
 mod images;
 mod launches;
 mod long_batch;
@@ -18,6 +17,7 @@ mod network;
 mod probe;
 mod reports;
 mod secrets;
+mod resource_trial;
 mod stale_copy;
 mod term;
 mod untrusted;

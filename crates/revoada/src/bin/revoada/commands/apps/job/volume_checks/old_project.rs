@@ -65,7 +65,7 @@ impl OldProject {
     }
 
     /// Returns true if its import creates a volume of this name.
-    pub(super) fn provides(&self, name: &str) -> bool {
+    pub fn provides(&self, name: &str) -> bool {
         self.volumes.iter().any(|volume| volume.name == name)
     }
 
