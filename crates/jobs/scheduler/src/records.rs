@@ -62,6 +62,9 @@ pub struct JobRecord {
     /// The volumes of its images keep its instances on their nodes: it was submitted by a version later than 0.7.0.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub binds_image_volumes: bool,
+    /// The last version that a user has submitted with a request for a pull.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pulled_version: Option<u64>,
 }
 
 /// A resource of the native API that a job runs, such as a Deployment.
@@ -387,6 +390,9 @@ pub struct Allocation {
     pub deployment: Option<WorkId>,
     /// It is a canary that was not promoted.
     pub canary: bool,
+    /// A task that asks for a pull makes its first start only after one has succeeded.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub requires_pull: bool,
     /// It runs only under a lease.
     pub exclusive: bool,
     /// It has no lease, and is replaced only when its end is known.

@@ -133,6 +133,10 @@ impl ImagePulls {
         }
         // Without `arch`, a foreign image may be the only one of its name, and run in an emulator.
         let present = present.filter(|present| architecture.is_none() || !is_foreign(present));
+        // The rollout of a version that asks for a pull fails without one. A task that has started keeps the fallback.
+        let is_required = is_forced && is_from_registry && task.of.allocation.requires_pull;
+        let may_fall_back = !is_required || super::pulled_images::of_last_start(engine, task).await?.is_some();
+        let present = present.filter(|_| may_fall_back);
         let limit = pull_time(options).map_err(invalid)?;
         if let Some(file) = archive {
             return Box::pin(pull.load(&file, limit)).await;

@@ -516,6 +516,9 @@ impl JobPass<'_> {
             evaluation: self.evaluation,
             deployment,
             canary: order.is_canary,
+            requires_pull: self
+                .state
+                .requires_pull(&order.version, group, previous, deployment.is_some()),
             exclusive,
             single: !exclusive && order.version.is_single_on(node, group, order.index),
             reserved: ranking.reserved_on(node),

@@ -238,6 +238,9 @@ impl WorkState {
             ..JobVersion::default()
         })?;
         let is_changed = self.submit_if_changed(version);
+        if is_changed {
+            self.require_pulls(&job);
+        }
         self.admit_routes(&job, newest.as_deref(), registration.has_host_access)?;
         if let Some(newest) = newest.filter(|_| !is_changed && source.is_some()) {
             self.put(JobVersion {

@@ -81,7 +81,7 @@ impl WorkState {
     /// Returns everything that a node needs to run a copy of one allocation, even if that has ended.
     pub fn assignment_for_copy(&self, allocation: &Allocation) -> NodeAssignment {
         let mut copy = allocation.clone();
-        (copy.state, copy.address) = (Default::default(), None);
+        (copy.state, copy.address, copy.requires_pull) = (Default::default(), None, false);
         self.assignment_of(allocation.node, vec![Arc::new(copy)])
     }
 

@@ -23,6 +23,7 @@ mod pods;
 mod properties;
 mod relative_mounts;
 mod relocation;
+mod required_pulls;
 mod speed;
 mod transcripts;
 mod transfers;

@@ -5,4 +5,5 @@ pub(crate) mod compose;
 pub(crate) mod deployments;
 pub(crate) mod fallback;
 pub(crate) mod recreate;
+mod required_pulls;
 pub(crate) mod start_first;

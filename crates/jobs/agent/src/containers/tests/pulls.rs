@@ -357,3 +357,25 @@ async fn an_image_whose_pull_ended_before_its_mark_is_refused_to_other_tasks_als
     start(&machine, anonymous).await.unwrap();
     assert!(machine.calls("tag").iter().any(|call| call.ends_with("/all:IMAGE")));
 }
+
+#[tokio::test]
+async fn a_required_pull_has_no_fallback_until_the_task_has_started() {
+    let machine = TestMachine::scripted();
+    machine.write("refusal", "Error: connection refused");
+    let usual = machine.task(json!({"Config": {"force_pull": true}}), 0);
+    let mut required = usual.clone();
+    required.of = Arc::new(AllocationContext {
+        settings: Arc::clone(&usual.of.settings),
+        allocation: Arc::new(Allocation {
+            requires_pull: true,
+            ..Allocation::clone(&usual.of.allocation)
+        }),
+        version: Arc::clone(&usual.of.version),
+        group: usual.of.group.clone(),
+        folder: usual.of.folder.clone(),
+        runtime: usual.of.runtime.clone(),
+    });
+    assert!(machine.prepare(&required).await.is_err());
+    assert!(machine.prepare(&usual).await.is_ok());
+    assert!(machine.prepare(&required).await.is_ok());
+}
