@@ -40,6 +40,7 @@ mod trust_rules;
 mod usage;
 mod volume_files;
 pub(crate) mod volume_folders;
+mod volume_references;
 
 use std::collections::BTreeMap;
 use std::io::{self, Write as _};
@@ -346,11 +347,14 @@ impl ContainerDrivers {
         .await?;
         let copies = bind_copies::BindCopies::parse(task).map_err(invalid)?;
         Box::pin(copies.write(task)).await?;
-        let MountedCopies { places, roots } = match &resources.volumes {
+        let MountedCopies { places, roots, names } = match &resources.volumes {
             Some(provider) => Box::pin(kept_copies::mount(&engine, task, provider.as_ref(), progress)).await?,
             None => MountedCopies::default(),
         };
         for_user.extend(roots);
+        let mut unseen = volume_references::mounted_in_part(task, &volumes, &mirrored)?;
+        unseen.extend(names);
+        Box::pin(volume_references::hold(&engine, task, &image.id, &unseen)).await?;
         if engine.is_podman {
             Box::pin(podman::add_defaults(&engine, task, &image, &mut flags)).await?;
         }

@@ -290,6 +290,8 @@ pub(super) struct MountedCopies {
     pub places: BTreeMap<PathBuf, PathBuf>,
     /// The folders of the volumes.
     pub roots: Vec<PathBuf>,
+    /// The engine's names of the volumes.
+    pub names: Vec<String>,
 }
 
 /// Prepares the volumes in which earlier runs have left their copies, once the copies of this allocation are written.
@@ -309,7 +311,9 @@ pub(super) async fn mount(
         if !is_outdated {
             continue;
         }
-        let root = root_of(engine, &volumes.provide(task, &volume, progress).await?).await?;
+        let engine_name = volumes.provide(task, &volume, progress).await?;
+        let root = root_of(engine, &engine_name).await?;
+        mounted.names.push(engine_name);
         copy.write_record(task, KeptPhase::Mounted, &root).await?;
         let order = FilesOrder::Fill(copy.content.clone(), task.of.version.submit_ns);
         let kept = files_program::run(engine, task, &root, order).await?;
