@@ -1,4 +1,4 @@
-//! `revoada run`: a one-off command, for as long as its client stays.
+//! `revoada run`: a one-off command, for as long as its client stays or [returns](super::reattachment).
 //!
 //! The leader begins the request's body with the assignment of the allocation, because the node's own lacks the job and the
 //! variables of one that has ended. A WebSocket follows, whose first message describes the command.
@@ -17,6 +17,7 @@ use tokio::time::timeout;
 
 use super::exec::run_in_task;
 use super::limits::{REQUEST_TIME_MAX, RUN_ASSIGNMENT_BYTES_MAX};
+use super::reattachment::{AttachableCommands, ClientPosition};
 use super::session::{CommandSession, StartedCommand, TerminalSize};
 use crate::NodeAgent;
 use crate::containers::interruption::TaskInterruption;
@@ -33,6 +34,10 @@ struct RunRequest {
     env: StringMap,
     /// The command gets a terminal of this size.
     tty_size: Option<TerminalSize>,
+    /// The client returns if it loses the connection.
+    returns: bool,
+    /// It has returned to a command that runs. No other field counts.
+    position: Option<ClientPosition>,
 }
 
 pub(super) fn answer(agent: &NodeAgent, body: Body) -> Response {
@@ -41,10 +46,19 @@ pub(super) fn answer(agent: &NodeAgent, body: Body) -> Response {
     agent.spawn(Box::pin(async move {
         let assignment = timeout(REQUEST_TIME_MAX, read_assignment(&mut stream)).await;
         let mut session = CommandSession::open(stream).await;
-        let outcome = match assignment {
-            Ok(Some(assignment)) => Box::pin(run(&own, assignment, &mut session)).await,
-            _ => Err("the node cannot read the leader's description of the job".to_owned()),
+        let Ok(Some(assignment)) = assignment else {
+            let reason = "the node cannot read the leader's description of the job";
+            return session.finish(Err(reason.to_owned())).await;
         };
+        let mut request = match read_request(&mut session).await {
+            Ok(request) => request,
+            Err(reason) => return session.finish(Err(reason)).await,
+        };
+        if let Some(position) = request.position.take() {
+            let model = assignment.allocations.first().map(|one| one.id).unwrap_or_default();
+            return own.shared().attachable.hand_over(model, position, session).await;
+        }
+        let outcome = Box::pin(run(&own, assignment, request, &mut session)).await;
         session.finish(outcome).await;
     }));
     outgoing.into_response()
@@ -58,13 +72,17 @@ async fn read_assignment(stream: &mut DuplexStream) -> Option<NodeAssignment> {
     serde_json::from_slice(&bytes).ok()
 }
 
+async fn read_request(session: &mut CommandSession) -> Result<RunRequest, String> {
+    let request = RunRequest::deserialize(&session.first_message().await?);
+    request.map_err(|error| format!("invalid message: {error}"))
+}
+
 async fn run(
     agent: &NodeAgent,
     assignment: NodeAssignment,
+    request: RunRequest,
     session: &mut CommandSession,
 ) -> Result<Option<i32>, String> {
-    let request = RunRequest::deserialize(&session.first_message().await?);
-    let request = request.map_err(|error| format!("invalid message: {error}"))?;
     let (shared, terminal) = (agent.shared(), request.tty_size);
     let stopping = || Err("the command was killed, because its node is stopping".to_owned());
     let command = OneOffCommand {
@@ -81,7 +99,8 @@ async fn run(
     }
     // The engine's client outlives the container: killing it first could take the engine's monitor with it.
     let mut client = None;
-    let running = Box::pin(run_container(&one_off, terminal, session, &mut client));
+    let attachable = request.returns.then_some(&shared.attachable);
+    let running = Box::pin(run_container(&one_off, terminal, attachable, session, &mut client));
     let outcome = shared.detached.run_until_cancelled(running).await;
     let mut removal: BoxFuture<'_, ()> = Box::pin(one_off.remove());
     if session.wait_for(&mut removal, stream::empty().boxed()).await.is_err() {
@@ -112,6 +131,7 @@ async fn run_beside(
 async fn run_container(
     one_off: &OneOffTask<'_>,
     terminal: Option<TerminalSize>,
+    attachable: Option<&AttachableCommands>,
     session: &mut CommandSession,
     client: &mut Option<StartedCommand>,
 ) -> Result<Option<i32>, String> {
@@ -121,6 +141,9 @@ async fn run_container(
     let container = session.wait_for(&mut creation, notes.boxed()).await??;
     let attached = async {
         let client = client.insert(StartedCommand::start(&container.start, terminal)?);
+        if let Some(commands) = attachable {
+            return Box::pin(commands.attach(one_off.model, session, client, Some(&container.control))).await;
+        }
         session.send(json!({"started": true})).await?;
         session.attach(client, Some(&container.control)).await
     };

@@ -84,6 +84,18 @@ impl StartedCommand {
         started.map_err(|error| format!("failed to start command: {error}"))
     }
 
+    pub const fn has_terminal(&self) -> bool {
+        self.has_terminal
+    }
+
+    /// Shows each piece of its output to `watch`, before that is sent.
+    pub fn watch_output(&mut self, mut watch: impl FnMut(&'static str, &[u8]) + Send + 'static) {
+        let output = std::mem::replace(&mut self.output, futures::stream::empty().boxed());
+        let watched = output.inspect(move |(name, piece)| watch(name, piece));
+        // Each connection reads it, also after its end.
+        self.output = watched.fuse().boxed();
+    }
+
     fn on_pipes(line: &CommandLine) -> io::Result<Self> {
         let (its_input, input) = io::pipe()?;
         let (output, errors) = (OutputPipe::open()?, OutputPipe::open()?);
@@ -123,8 +135,18 @@ fn pieces(name: &'static str, reader: pipe::Receiver) -> CommandOutput {
     .boxed()
 }
 
+/// The input that a client has sent.
+#[derive(Clone, Copy, Default)]
+pub(super) struct ReceivedInput {
+    /// The number of its messages with input that were passed on whole.
+    pub messages: u64,
+    /// It has sent a signal, so it wants the command to end.
+    pub has_signal: bool,
+}
+
 /// The connection to the client of a command.
 pub(super) struct CommandSession {
+    pub input: ReceivedInput,
     sink: ClientSink,
     messages: ClientMessages,
 }
@@ -138,7 +160,8 @@ impl CommandSession {
         let (sink, messages) = WebSocketStream::from_raw_socket(stream, Role::Server, Some(limits))
             .await
             .split();
-        Self { sink, messages }
+        let input = ReceivedInput::default();
+        Self { input, sink, messages }
     }
 
     /// Waits for the client's first message.
@@ -178,7 +201,7 @@ impl CommandSession {
     ) -> Result<Option<i32>, String> {
         tokio::select! {
             ended = forward_output(&mut command.program, &mut command.output, &mut self.sink) => ended.map(Some),
-            left = forward_input(&mut self.messages, &mut command.input, command.has_terminal, container) => {
+            left = forward_input(&mut self.messages, &mut self.input, &mut command.input, command.has_terminal, container) => {
                 left.map(|()| None)
             }
         }
@@ -237,6 +260,7 @@ async fn signal_container(container: &ContainerControl, name: &str) {
 /// Passes on input, sizes and signals until the client leaves. A container is killed [`STOP_TIME`] after a signal.
 async fn forward_input(
     messages: &mut ClientMessages,
+    so_far: &mut ReceivedInput,
     input: &mut Option<pipe::Sender>,
     tty: bool,
     container: Option<&ContainerControl>,
@@ -255,11 +279,16 @@ async fn forward_input(
         };
         let Some(message) = received else { break };
         if let Some(name) = message["signal"].as_str() {
+            so_far.has_signal = true;
             let Some(container) = container else { break };
             signal_container(container, &signals::parse(name)?.name).await;
             kill_at = Some(Instant::now() + STOP_TIME);
         }
-        let Some(writer) = input.as_mut() else { continue };
+        let count = u64::from(message["stdin"].is_object());
+        let Some(writer) = input.as_mut() else {
+            so_far.messages += count;
+            continue;
+        };
         if let Ok(size) = TerminalSize::deserialize(&message["tty_size"]) {
             size.apply(writer);
         }
@@ -270,6 +299,7 @@ async fn forward_input(
         if writer.write_all(&data).await.is_err() || closes && !tty {
             *input = None;
         }
+        so_far.messages += count;
     }
     Ok(())
 }
@@ -280,7 +310,7 @@ async fn send(sink: &mut ClientSink, message: Value) -> Result<(), String> {
         .map_err(|error| error.to_string())
 }
 
-fn output_json(name: &str, piece: &[u8]) -> Value {
+pub(super) fn output_json(name: &str, piece: &[u8]) -> Value {
     match piece {
         [] => json!({name: {"close": true}}),
         _ => json!({name: {"data": STANDARD.encode(piece)}}),

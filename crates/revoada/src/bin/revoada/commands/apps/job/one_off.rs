@@ -80,7 +80,7 @@ pub async fn run(context: &CommandContext, mut arguments: RunArguments) -> Comma
     let mut session = CommandSession::open(context, &chosen.named.scoped(request)).await?;
     let command = json!({
         "task": task.name, "command": arguments.command, "entrypoint": arguments.entrypoint, "env": env,
-        "tty_size": tty.then(TerminalSize::current),
+        "tty_size": tty.then(TerminalSize::current), "returns": true,
     });
     session.start(&command).await?;
     session.attach(CommandStreams { stdin: true, tty }).await

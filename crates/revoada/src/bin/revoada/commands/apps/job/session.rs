@@ -29,6 +29,12 @@ use crate::terminal::{TerminalMode, TerminalSize};
 
 /// Silence after which the node counts as gone. It sends a heartbeat every 10 s.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
+/// The same for a command to which this process can return. Its node waits 40 s for that.
+const SILENCE_BEFORE_RETURN: Duration = Duration::from_secs(25);
+/// The longest time for a return, the longest for one attempt, and the pause between two.
+const RETURN_TIME_MAX: Duration = Duration::from_secs(60);
+const ATTEMPT_TIME_MAX: Duration = Duration::from_secs(8);
+const ATTEMPT_PAUSE: Duration = Duration::from_millis(500);
 /// The longest wait for the exit code of a one-off command after a signal. Its node kills it much sooner.
 const STOP_WAIT_MAX: Duration = Duration::from_secs(45);
 /// The signals that end a session, each with its name. The last one counts only with a terminal, so that `nohup` works.
@@ -61,6 +67,9 @@ pub struct CommandSession<'a> {
     socket: NodeSocket,
     /// It is a one-off command, which gets this process's signals.
     forwards_signals: bool,
+    request: NomadRequest,
+    /// The id by which this process returns to the command after a lost connection; none if the node offers no return.
+    id: Option<String>,
 }
 
 impl<'a> CommandSession<'a> {
@@ -70,6 +79,8 @@ impl<'a> CommandSession<'a> {
             context,
             socket: WebSocketStream::from_raw_socket(stream, Role::Client, None).await,
             forwards_signals: false,
+            request: request.clone(),
+            id: None,
         })
     }
 
@@ -81,6 +92,7 @@ impl<'a> CommandSession<'a> {
         loop {
             let message = read_message(timeout(SILENCE_MAX, self.socket.next()).await.ok().flatten())?;
             if message["started"] == true {
+                self.id = message["session"].as_str().map(str::to_owned);
                 return Ok(());
             }
             if let Some(text) = message["note"].as_str() {
@@ -106,27 +118,96 @@ impl<'a> CommandSession<'a> {
             true => TerminalMode::raw()?,
             false => None,
         };
-        let (sink, mut messages) = self.socket.split();
         let (forward, signals) = mpsc::channel(1);
+        let forwards_signals = self.forwards_signals;
+        let input = CommandInput {
+            streams,
+            stdin: streams.stdin.then(logs_exec::stdin),
+            resizes,
+            signals,
+            sent: 0,
+        };
         let mut received = None;
         let stopping = async {
             let (kind, name) = STOP_SIGNALS[next_of(&mut stops).await];
             received = u8::try_from(128 + kind.as_raw_value()).ok();
-            if self.forwards_signals && forward.try_send(name).is_ok() {
+            if forwards_signals && forward.try_send(name).is_ok() {
                 tokio::select! {
                     _ = next_of(&mut stops) => {}
                     () = sleep(STOP_WAIT_MAX) => {}
                 }
             }
         };
-        // Input and output flow independently: a command may write much before it reads.
         let outcome = tokio::select! {
-            outcome = print_output(self.context, &mut messages) => outcome,
-            () = send_input(sink, streams, resizes, signals) => Err(closed()),
+            outcome = Box::pin(self.exchange(input)) => outcome,
             () = stopping => Err(closed()),
         };
         outcome.or_else(|error| received.map(CommandExit::Code).ok_or(error))
     }
+
+    /// Passes on input and output until the command exits, over new connections if it can.
+    async fn exchange(mut self, mut input: CommandInput) -> CommandOutcome {
+        let (context, mut outputs) = (self.context, 0);
+        let silence = if self.id.is_some() {
+            SILENCE_BEFORE_RETURN
+        } else {
+            SILENCE_MAX
+        };
+        loop {
+            let (mut sink, mut messages) = self.socket.split();
+            // Input and output flow independently: a command may write much before it reads.
+            let outcome = tokio::select! {
+                outcome = print_output(context, &mut messages, silence, &mut outputs) => outcome,
+                () = send_input(&mut sink, &mut input) => Err(closed()),
+            };
+            let (id, error) = match (self.id, outcome) {
+                (Some(id), Err(error)) => (id, error),
+                (_, outcome) => return outcome,
+            };
+            if error.kind() != ErrorKind::OutcomeUnknown {
+                // Otherwise the node would wait for a return.
+                let kill = Message::text(json!({"signal": "SIGKILL"}).to_string());
+                drop(timeout(ATTEMPT_PAUSE, sink.send(kill)).await);
+                return Err(error);
+            }
+            drop((sink, messages));
+            note("the connection was lost; attaching to the command again");
+            let position = json!({"position": {"session": id, "outputs": outputs, "inputs": input.sent}});
+            let returned = timeout(RETURN_TIME_MAX, Self::reopen(context, &self.request, &position)).await;
+            self = returned.map_err(|_| error)??;
+        }
+    }
+
+    /// Returns to a one-off command. It tries until a leader or the node answers.
+    async fn reopen(context: &'a CommandContext, request: &NomadRequest, position: &Value) -> Result<Self, CliError> {
+        loop {
+            match timeout(ATTEMPT_TIME_MAX, Self::open(context, request)).await {
+                Ok(Ok(mut session)) => match timeout(ATTEMPT_TIME_MAX, session.start(position)).await {
+                    Ok(Ok(())) => return Ok(session),
+                    Ok(Err(error)) if error.kind() != ErrorKind::OutcomeUnknown => {
+                        return Err(closed().with_causes_of(error));
+                    }
+                    _ => {}
+                },
+                Ok(Err(error)) if matches!(error.kind(), ErrorKind::Denied | ErrorKind::NotFound) => {
+                    return Err(closed().with_causes_of(error));
+                }
+                _ => {}
+            }
+            sleep(ATTEMPT_PAUSE).await;
+        }
+    }
+}
+
+/// The sources of the messages to a command. They outlive a connection.
+struct CommandInput {
+    streams: CommandStreams,
+    /// None once it has ended.
+    stdin: Option<mpsc::Receiver<Vec<u8>>>,
+    resizes: Option<Signal>,
+    signals: mpsc::Receiver<&'static str>,
+    /// The number of the messages with input so far.
+    sent: u64,
 }
 
 fn listen(kind: SignalKind) -> Result<Signal, CliError> {
@@ -164,9 +245,16 @@ fn read_message<E>(received: Option<Result<Message, E>>) -> Result<Value, CliErr
     }
 }
 
-async fn print_output(context: &CommandContext, messages: &mut SplitStream<NodeSocket>) -> CommandOutcome {
+/// Prints the output until the command exits, and adds the messages that had some to `count`.
+async fn print_output(
+    context: &CommandContext,
+    messages: &mut SplitStream<NodeSocket>,
+    silence: Duration,
+    count: &mut u64,
+) -> CommandOutcome {
     loop {
-        let message = read_message(timeout(SILENCE_MAX, messages.next()).await.ok().flatten())?;
+        let message = read_message(timeout(silence, messages.next()).await.ok().flatten())?;
+        *count += u64::from(message["stdout"].is_object() || message["stderr"].is_object());
         let frame = ExecFrame::deserialize(&message).unwrap_or_default();
         context.out.bytes(&frame.stdout.data)?;
         // A closed stderr is not an error.
@@ -178,16 +266,17 @@ async fn print_output(context: &CommandContext, messages: &mut SplitStream<NodeS
 }
 
 /// Sends input, sizes and signals. It never returns: the receiving side reports a broken connection.
-async fn send_input(
-    mut sink: SplitSink<NodeSocket, Message>,
-    streams: CommandStreams,
-    mut resizes: Option<Signal>,
-    mut signals: mpsc::Receiver<&'static str>,
-) {
+async fn send_input(sink: &mut SplitSink<NodeSocket, Message>, input: &mut CommandInput) {
+    let CommandInput {
+        streams,
+        stdin,
+        resizes,
+        signals,
+        sent,
+    } = input;
     let size = || json!({"tty_size": TerminalSize::current()});
     let end = || json!({"stdin": {"close": true}});
-    let mut stdin = streams.stdin.then(logs_exec::stdin);
-    let mut message = match streams {
+    let mut message = match *streams {
         CommandStreams { tty: true, .. } => size(),
         CommandStreams { stdin: true, .. } => json!({}),
         _ => end(),
@@ -200,12 +289,13 @@ async fn send_input(
             Some(read) = OptionFuture::from(stdin.as_mut().map(mpsc::Receiver::recv)) => match read {
                 Some(bytes) => json!({"stdin": {"data": frame_field(&bytes)}}),
                 None => {
-                    stdin = None;
+                    *stdin = None;
                     end()
                 }
             },
             else => break,
         };
+        *sent += u64::from(message["stdin"].is_object());
     }
     pending().await
 }
