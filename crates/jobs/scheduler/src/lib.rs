@@ -46,7 +46,7 @@ pub use command::*;
 pub use id::*;
 pub use ingress::*;
 pub use jobs::overlap::SingleInstances;
-pub use jobs::project_inputs::ProjectInputs;
+pub use jobs::project_inputs::{JobSource, ProjectInputs};
 pub use machine_check::*;
 pub use meta::{
     GroupFields, ImageCheckTiming, JobFields, JobOrigin, MemoryVolume, Meta, MetaEntry, MetaFields, RecordedImage,

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{JobDocument, NamespacedName, StringMap, WorkId};
+use super::{JobDocument, JobSource, NamespacedName, StringMap, WorkId};
 
 /// The indexes of a record's creation and last change.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -159,20 +159,6 @@ pub struct JobVersion {
     /// Its instances that must never run twice.
     #[serde(default, skip_serializing_if = "crate::SingleInstances::is_none")]
     pub single: crate::SingleInstances,
-}
-
-/// The file of a job, Nomad's `Submission`.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct JobSource {
-    /// Its text.
-    pub source: String,
-    /// `hcl2`, `hcl1`, `json` or `compose`.
-    pub format: String,
-    /// The text of its variable files.
-    pub variables: String,
-    /// Its variables from flags.
-    pub variable_flags: StringMap,
 }
 
 /// The status of an evaluation.

@@ -1,15 +1,31 @@
-//! The record of the Compose files and profiles that a version was made of.
+//! What a version was made of: the text of a job file, or the names of Compose files and profiles.
 //!
-//! It is a [`JobSource`] without a text, whose flags are named after the files and profiles. Rejected: an entry of the job's
+//! The latter are a [`JobSource`] without a text, whose flags are named after the files and profiles. Rejected: an entry of the job's
 //! metadata, whose change would replace every allocation.
 
 use std::collections::BTreeSet;
 
-use crate::JobSource;
+use serde::{Deserialize, Serialize};
+
+use crate::StringMap;
 
 const FORMAT: &str = "compose";
 const FILE: &str = "file:";
 const PROFILE: &str = "profile:";
+
+/// The file of a job, Nomad's `Submission`.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct JobSource {
+    /// Its text.
+    pub source: String,
+    /// `hcl2`, `hcl1`, `json` or `compose`.
+    pub format: String,
+    /// The text of its variable files.
+    pub variables: String,
+    /// Its variables from flags.
+    pub variable_flags: StringMap,
+}
 
 /// The files and the enabled profiles of a Compose project.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -41,7 +57,7 @@ impl ProjectInputs {
     pub fn to_submission(&self) -> serde_json::Value {
         let files = self.files.iter().map(|path| format!("{FILE}{path}"));
         let keys = files.chain(self.profiles.iter().map(|name| format!("{PROFILE}{name}")));
-        let flags: crate::StringMap = keys.map(|key| (key, String::new())).collect();
+        let flags: StringMap = keys.map(|key| (key, String::new())).collect();
         serde_json::json!({"Format": FORMAT, "VariableFlags": flags})
     }
 

@@ -54,13 +54,6 @@ fn written_paths(job: &JobSpec, group: &TaskGroup, index: u32) -> BTreeSet<Strin
     paths
 }
 
-impl JobSpec {
-    /// Returns true if its submission may have questions for the nodes.
-    pub fn writes_host_paths(&self) -> bool {
-        (self.task_groups.iter()).any(|group| !written_paths(self, group, 0).is_empty())
-    }
-}
-
 /// The instances of a group that write the same paths, and of which none has a claim that keeps it on a node.
 struct FirstPlacement<'a> {
     job: &'a JobSpec,
