@@ -138,7 +138,6 @@ impl NodeAgent {
             states: watch::Sender::default(),
             runners: Mutex::default(),
             one_offs: Mutex::default(),
-            attachable: Default::default(),
             guard_start: tokio::sync::Mutex::default(),
             detached: CancellationToken::new(),
         });

@@ -10,7 +10,7 @@ mod files;
 mod host_paths;
 mod limits;
 mod port_forward;
-pub(crate) mod reattachment;
+mod reattachment;
 mod request;
 mod run;
 mod session;

@@ -47,8 +47,6 @@ pub(crate) struct AgentShared {
     pub runners: Mutex<BTreeMap<WorkId, Arc<AllocationRunner>>>,
     /// The ids under which one-off commands run. They have folders and containers, but no runner.
     pub one_offs: Mutex<BTreeSet<WorkId>>,
-    /// Those of them to which their clients can return.
-    pub attachable: crate::routes::reattachment::AttachableCommands,
     /// Held while the guard is started.
     pub guard_start: tokio::sync::Mutex<()>,
     /// Ends its own tasks.

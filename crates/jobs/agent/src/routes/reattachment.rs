@@ -43,8 +43,10 @@ struct ReturnedClient {
 }
 
 /// The commands to which a client can return, by the allocation that they copy and their secret id.
-#[derive(Default)]
-pub(crate) struct AttachableCommands(Mutex<BTreeMap<(WorkId, String), mpsc::Sender<ReturnedClient>>>);
+pub(super) struct AttachableCommands(Mutex<BTreeMap<(WorkId, String), mpsc::Sender<ReturnedClient>>>);
+
+/// Those of this process. Their ids are random, so several agents can share it.
+pub(super) static ATTACHABLE: AttachableCommands = AttachableCommands(Mutex::new(BTreeMap::new()));
 
 impl AttachableCommands {
     /// Gives a connection to its command, or closes it with the reason. The leader has checked the permissions for `model`.
@@ -167,10 +169,7 @@ mod tests {
             env: Default::default(),
             folder: None,
         };
-        let (commands, mut command) = (
-            AttachableCommands::default(),
-            StartedCommand::start(&line, None).unwrap(),
-        );
+        let (commands, mut command) = (&ATTACHABLE, StartedCommand::start(&line, None).unwrap());
         let (mut first, mut session) = connection().await;
         let client = async {
             let id = next(&mut first).await["session"].clone();

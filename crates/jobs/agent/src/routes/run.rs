@@ -17,7 +17,7 @@ use tokio::time::timeout;
 
 use super::exec::run_in_task;
 use super::limits::{REQUEST_TIME_MAX, RUN_ASSIGNMENT_BYTES_MAX};
-use super::reattachment::{AttachableCommands, ClientPosition};
+use super::reattachment::{ATTACHABLE, ClientPosition};
 use super::session::{CommandSession, StartedCommand, TerminalSize};
 use crate::NodeAgent;
 use crate::containers::interruption::TaskInterruption;
@@ -56,7 +56,7 @@ pub(super) fn answer(agent: &NodeAgent, body: Body) -> Response {
         };
         if let Some(position) = request.position.take() {
             let model = assignment.allocations.first().map(|one| one.id).unwrap_or_default();
-            return own.shared().attachable.hand_over(model, position, session).await;
+            return ATTACHABLE.hand_over(model, position, session).await;
         }
         let outcome = Box::pin(run(&own, assignment, request, &mut session)).await;
         session.finish(outcome).await;
@@ -99,8 +99,7 @@ async fn run(
     }
     // The engine's client outlives the container: killing it first could take the engine's monitor with it.
     let mut client = None;
-    let attachable = request.returns.then_some(&shared.attachable);
-    let running = Box::pin(run_container(&one_off, terminal, attachable, session, &mut client));
+    let running = Box::pin(run_container(&one_off, terminal, request.returns, session, &mut client));
     let outcome = shared.detached.run_until_cancelled(running).await;
     let mut removal: BoxFuture<'_, ()> = Box::pin(one_off.remove());
     if session.wait_for(&mut removal, stream::empty().boxed()).await.is_err() {
@@ -131,7 +130,7 @@ async fn run_beside(
 async fn run_container(
     one_off: &OneOffTask<'_>,
     terminal: Option<TerminalSize>,
-    attachable: Option<&AttachableCommands>,
+    client_returns: bool,
     session: &mut CommandSession,
     client: &mut Option<StartedCommand>,
 ) -> Result<Option<i32>, String> {
@@ -141,8 +140,8 @@ async fn run_container(
     let container = session.wait_for(&mut creation, notes.boxed()).await??;
     let attached = async {
         let client = client.insert(StartedCommand::start(&container.start, terminal)?);
-        if let Some(commands) = attachable {
-            return Box::pin(commands.attach(one_off.model, session, client, Some(&container.control))).await;
+        if client_returns {
+            return Box::pin(ATTACHABLE.attach(one_off.model, session, client, Some(&container.control))).await;
         }
         session.send(json!({"started": true})).await?;
         session.attach(client, Some(&container.control)).await
