@@ -119,6 +119,8 @@ async fn folders_and_files_keep_what_the_service_has_written() {
     let writer = format!(r#"[{{"Name": "/old", "Mounts": [{{"Source": {db:?}, "RW": true}}]}}]"#);
     let containers = rig.file("containers", &writer);
     notes.is_refused("the container \"old\" of this machine writes to ./db");
+    let planned = succeeds(notes.deploy(&["--dry-run"]));
+    assert!(planned.contains("would be refused now: the container"), "{planned}");
     fs::remove_file(containers).unwrap();
     symlink("../settings", &link).unwrap();
     notes.is_refused("its link \"out\" leads out of it");

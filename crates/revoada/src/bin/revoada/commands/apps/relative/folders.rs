@@ -87,8 +87,17 @@ impl RelativePlan<'_> {
         Ok(all)
     }
 
-    async fn refuse_local_writers(&self, folder: &RelativeFolder) -> Result<(), CliError> {
-        local_writers::refuse(self.options.engine, &self.prepared.relative.project, folder).await
+    /// Refuses a folder that a container of this machine may write. A dry run only names that: it comes before the old project
+    /// is stopped.
+    async fn refuse_local_writers(&mut self, folder: &RelativeFolder) -> Result<(), CliError> {
+        let checked = local_writers::refuse(self.options.engine, &self.prepared.relative.project, folder).await;
+        match checked {
+            Err(obstacle) if self.options.is_dry_run => {
+                self.warn(format!("this would be refused now: {}", obstacle.failure.message));
+                Ok(())
+            }
+            other => other,
+        }
     }
 
     /// Plans a folder whose files travel in the job.
