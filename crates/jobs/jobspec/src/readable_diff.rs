@@ -47,7 +47,9 @@ pub fn job_differences(from: &Value, to: &Value) -> ContentDifferences {
     all.fields.extend(own.fields);
     all.omitted += own.omitted;
     for (field, skipped) in all.fields.iter_mut().zip(skipped) {
-        let is_secret = field.path.split(['.', '[']).skip(skipped).any(is_secret_name);
+        // Nobody reads an encoded file, and the passwords in it would escape the masks.
+        let is_file = field.path.ends_with(".base64");
+        let is_secret = is_file || field.path.split(['.', '[']).skip(skipped).any(is_secret_name);
         for value in [&mut field.from, &mut field.to].into_iter().flatten() {
             match &*value {
                 _ if is_secret => *value = MASKED.into(),
@@ -180,6 +182,20 @@ mod tests {
         let found = job_differences(&job("aa"), &job("bb")).fields;
         let lines: Vec<_> = found.iter().map(|field| (&*field.path, field.to.clone())).collect();
         assert_eq!(lines, [("web.build", Some("sha256:bb".into()))]);
+    }
+
+    #[test]
+    fn the_content_of_a_mounted_file_is_masked() {
+        let job = |content: &str| {
+            let task = json!({"Config": {"mount": [{"files": [{"path": "a", "base64": content}]}]}});
+            json!({"TaskGroups": [{"Name": "web", "Tasks": [task]}]})
+        };
+        let found = job_differences(&job("b2xk"), &job("bmV3")).fields;
+        let values: Vec<_> = found
+            .iter()
+            .map(|field| (field.from.clone(), field.to.clone()))
+            .collect();
+        assert_eq!(values, [(Some(Value::from(MASKED)), Some(Value::from(MASKED)))]);
     }
 
     #[test]
