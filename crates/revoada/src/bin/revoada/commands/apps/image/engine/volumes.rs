@@ -8,6 +8,7 @@ use std::io::{self, PipeReader, PipeWriter, Read};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::thread::JoinHandle;
+use std::time::SystemTime;
 
 use revoada_core::error::ErrorKind;
 use revoada_volume_archive::FrameReader;
@@ -24,6 +25,8 @@ const STOPPED: [&str; 5] = ["created", "exited", "dead", "configured", "stopped"
 pub struct LocalContainer {
     pub name: String,
     pub is_stopped: bool,
+    /// The time of its last start; none if it never ran, or the engine does not give that in UTC.
+    pub started: Option<SystemTime>,
     /// An object of strings, or null.
     pub labels: Value,
     /// The names of its volumes, by their paths in it.
@@ -42,6 +45,7 @@ impl LocalContainer {
         Self {
             name: text(&inspected["Name"]).trim_start_matches('/').to_owned(),
             is_stopped: STOPPED.iter().any(|state| inspected["State"]["Status"] == *state),
+            started: humantime::parse_rfc3339(&text(&inspected["State"]["StartedAt"])).ok(),
             labels: inspected["Config"]["Labels"].clone(),
             volumes: volumes
                 .map(|mount| (PathBuf::from(text(&mount["Destination"])), text(&mount["Name"])))

@@ -139,8 +139,9 @@ impl VolumeChecks<'_> {
         let mounted = external.filter(|volume| mounts.iter().any(|mount| mount.source == volume.name));
         prepared.external_volumes = mounted.map(|volume| volume.name.clone()).collect();
         if !self.answers.empty_volumes {
+            let imports = self.answers.import_volumes;
             prepared.old_project =
-                OldProject::find(self.context, self.engine, &prepared.job, &declared, stored).await?;
+                OldProject::find(self.context, self.engine, &prepared.job, &declared, stored, imports).await?;
         }
         // No question comes before a refusal that no answer avoids.
         require_external(prepared, stored)?;

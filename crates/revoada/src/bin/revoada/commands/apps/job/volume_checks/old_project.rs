@@ -36,13 +36,15 @@ fn of_project(name: &str) -> String {
 }
 
 impl OldProject {
-    /// Returns the project of a job in the first engine that has volumes for it which the cluster lacks.
+    /// Returns the project of a job in the first engine that has volumes for it which the cluster lacks. With `imports`,
+    /// it refuses outdated copies in the cluster, on which the services would start instead.
     pub(super) async fn find(
         context: &CommandContext,
         chosen: Option<&Path>,
         job: &Value,
         declared: &[DeclaredVolume],
         stored: &StoredVolumes,
+        imports: bool,
     ) -> Result<Option<Self>, CliError> {
         let (name, answering) = (text(&job["ID"]).to_owned(), LocalEngine::all_that_answer(chosen).await);
         let skippable = |error: CliError| error.hint("try again, or pass --empty-volumes to start without them");
@@ -51,6 +53,17 @@ impl OldProject {
                 volumes: engine.volume_names().await.map_err(skippable)?,
                 containers: engine.containers(&of_project(&name)).await.map_err(skippable)?,
             };
+            let outdated = contents.outdated_in(job, declared, stored);
+            if imports && !outdated.is_empty() {
+                let message = format!(
+                    "the old containers have run since the cluster got {}, and an import replaces no volume",
+                    enumerated(&outdated)
+                );
+                return Err(CliError::invalid(message).hint(
+                    "delete each with `revoada volume delete` to import it again, or leave out --import-volumes to \
+                     start with the cluster's data",
+                ));
+            }
             let volumes = contents.wanted_by(job, declared, stored);
             if !volumes.is_empty() {
                 return Ok(Some(Self { engine, name, volumes }));

@@ -5,9 +5,10 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::time::Duration;
 
 use revoada_jobspec::compose::{DeclaredVolume, group_name};
-use revoada_scheduler::{GroupFields, ImageFolder, MetaFields as _, VolumeOfImage};
+use revoada_scheduler::{GroupFields, ImageFolder, MetaFields as _, VolumeOfImage, VolumeSummary};
 use serde_json::Value;
 
 use super::mounts::{VolumeMount, items, replicas_of, text};
@@ -54,6 +55,25 @@ impl EngineContents {
         let mut names = BTreeSet::new();
         found.retain(|volume| !stored.has(&volume.name) && names.insert(volume.name.clone()));
         found
+    }
+
+    /// Returns the names of the cluster's volumes that no job uses, and whose originals a container has mounted since their import.
+    pub fn outdated_in(&self, job: &Value, declared: &[DeclaredVolume], stored: &StoredVolumes) -> Vec<String> {
+        let mut names = Vec::new();
+        for old in self.wanted_by(job, declared, &StoredVolumes::default()) {
+            let mounts_it = |one: &&LocalContainer| one.volumes.values().any(|name| *name == old.engine_name);
+            let users = self.containers.iter().filter(mounts_it);
+            let started = users.filter_map(|one| one.started).max();
+            let is_outdated = |copy: &VolumeSummary| {
+                // The cluster gives the time in whole seconds.
+                let recorded = humantime::parse_rfc3339(&copy.recorded);
+                copy.users.is_empty() && recorded.is_ok_and(|time| started > Some(time + Duration::from_secs(1)))
+            };
+            if stored.named(&old.name).into_iter().any(is_outdated) {
+                names.push(old.name);
+            }
+        }
+        names
     }
 
     /// Returns the containers of a service, in the order of their numbers.

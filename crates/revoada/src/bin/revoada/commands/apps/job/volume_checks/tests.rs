@@ -162,3 +162,39 @@ fn old_volumes_are_found_by_their_names_or_by_their_containers_unless_the_cluste
     revoada_scheduler::MetaEntry::DiscardsImageVolumes.write_to(&mut job["TaskGroups"][0]);
     assert_eq!(engine.wanted_by(&job, &declared, &stored).len(), names.len());
 }
+
+#[test]
+fn an_unused_copy_is_outdated_once_an_old_container_has_started_after_its_import() {
+    let declared = [DeclaredVolume {
+        name: "rows".to_owned(),
+        is_external: false,
+    }];
+    let user = VolumeUser {
+        job: "shop".to_owned(),
+        group: "db".to_owned(),
+    };
+    for (started, users, expected) in [
+        ("2030-01-01T12:05:00.123456789Z", vec![], 1),
+        ("2030-01-01T12:05:00Z", vec![user], 0),
+        ("2030-01-01T12:00:00.5Z", vec![], 0),
+        ("0001-01-01T00:00:00Z", vec![], 0),
+    ] {
+        let mounts = json!([{"Type": "volume", "Name": "rows", "Destination": "/a"}]);
+        let inspected = json!({"State": {"StartedAt": started}, "Mounts": mounts});
+        let engine = EngineContents {
+            volumes: BTreeSet::from(["rows".to_owned()]),
+            containers: vec![LocalContainer::read(&inspected)],
+        };
+        let copy = VolumeSummary {
+            recorded: "2030-01-01T12:00:00Z".to_owned(),
+            users,
+            ..volume("rows", None)
+        };
+        let stored = StoredVolumes {
+            volumes: vec![copy],
+            ..StoredVolumes::default()
+        };
+        let found = engine.outdated_in(&shop(1, &["rows:/a"]), &declared, &stored);
+        assert_eq!(found.len(), expected, "{started}");
+    }
+}
