@@ -77,6 +77,10 @@ impl PushedTags for NoTags {
     async fn digest_of(&self, _: &str) -> io::Result<Option<String>> {
         Ok(None)
     }
+
+    fn names(&self) -> RegistryNames {
+        RegistryNames::default()
+    }
 }
 
 /// Returns true if a job differs from a stored one at most in the builds of its images.

@@ -28,7 +28,6 @@ pub(super) fn dropped_tokens(job: &Value) -> impl Iterator<Item = String> {
 
 pub(super) fn check_group(group: &TaskGroup, fields: &Value, found: &mut JobFindings) {
     let name = &group.name;
-    }
     let of_tasks = items(&fields["Tasks"]).iter().map(|task| &task["Resources"]);
     for network in of_tasks.chain([fields]).flat_map(|owner| items(&owner["Networks"])) {
         for key in ["MBits", "Device", "CIDR", "IP"]
