@@ -165,7 +165,7 @@ pub fn upgrade_text(status: &ClusterStatus, device: OutputDevice) -> String {
     };
     if upgrade.waits_for.is_empty() {
         let ready = "every node runs the new version: `revoada upgrade finish` completes the upgrade; until then, \
-                     each can roll back";
+                     a node that ran 0.8.0 or newer before can roll back";
         return paint(ready, TextStyle::Warn, device) + "\n";
     }
     let waits = upgrade.waits_for.iter().map(|outdated| {

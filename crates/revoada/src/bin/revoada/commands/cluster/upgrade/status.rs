@@ -24,7 +24,7 @@ struct UpgradeProgress<'a> {
     next: Option<&'a str>,
     /// The cluster's feature level.
     feature_level: u32,
-    /// The unfinished upgrade. Until it is finished, each node can go back.
+    /// The unfinished upgrade. Until it is finished, a node can go back to a program of 0.8.0 or newer.
     unfinished: Option<&'a UpgradeStatus>,
     nodes: Vec<NodeVersion<'a>>,
     /// The untrusted nodes. They report their own versions, so they decide neither `newest` nor `next`.
