@@ -1,7 +1,8 @@
 //! A relative folder of a Compose file on its way into a volume, and the list that a deploy leaves there.
 //!
 //! The list is in the volume, so that it arrives with the files in one import, and follows them through moves and restores. A
-//! container that forges it can only lose its own files.
+//! container that forges it can only lose its own files. A service may serve the list with its folder, so it holds no name, and no
+//! digest that can be checked without the name.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{CStr, OsStr};
@@ -27,14 +28,16 @@ pub const DEPLOY_LIST_FILE: &str = ".revoada-files";
 const FOLDER: OFlags = OFlags::DIRECTORY.union(OFlags::CLOEXEC);
 /// The length of the zeros that end an archive.
 const END_BYTES: usize = 2 * BLOCK_BYTES;
+/// The hexadecimal digits that stand for one name in a [`listed_key`].
+const KEY_DIGITS: usize = 16;
 
-/// The files that deploys have put into a volume. No path begins with a slash, so the other fields share their object.
+/// The files that deploys have put into a volume. The other fields share the object of the digests.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeployList {
-    /// The digests of the files of jobs, by their paths.
+    /// The [`listed_digest`] of each file of a job, by its [`listed_key`].
     #[serde(flatten)]
     pub written: BTreeMap<String, String>,
-    /// Those of them that were there before a job had them.
+    /// The keys of those that were there before a job had them.
     #[serde(rename = "/found", default, skip_serializing_if = "BTreeSet::is_empty")]
     pub found: BTreeSet<String>,
     /// The folder that an import has filled the volume from.
@@ -46,6 +49,23 @@ pub struct DeployList {
     /// The time of the newest version of a job that has written files. An older one writes none.
     #[serde(rename = "/submitted", default, skip_serializing_if = "Option::is_none")]
     pub submit_ns: Option<u64>,
+}
+
+impl DeployList {
+    /// Lists files, which are given as paths with their [`file_digest`].
+    pub fn add(&mut self, files: impl IntoIterator<Item = (String, String)>) {
+        for (path, digest) in files {
+            self.written.insert(listed_key(&path), listed_digest(&path, &digest));
+        }
+    }
+
+    /// Converts the entries of 0.8.0, whose keys are paths. Returns true if there were any.
+    pub fn hide_names(&mut self) -> bool {
+        let named: Vec<_> = self.written.extract_if(.., |key, _| !key.starts_with('/')).collect();
+        let had_names = !named.is_empty();
+        self.add(named);
+        had_names
+    }
 }
 
 /// The regular files and symbolic links below a folder, without the [`DeployList`].
@@ -284,19 +304,36 @@ pub fn write_file_archive(file: &Path, name: &str, submit_ns: u64, output: &mut 
     let path = file.as_os_str().as_bytes();
     let stat = fs::stat(file).map_err(failed("read", path))?;
     let content = std::fs::read(file).map_err(failed("read", path))?;
-    let list = DeployList {
-        written: [(name.to_owned(), file_digest(&content))].into(),
+    let mut list = DeployList {
         submit_ns: Some(submit_ns),
         ..DeployList::default()
     };
+    list.add([(name.to_owned(), file_digest(&content))]);
     let mut archive = TarWriter::new(output);
     add_file(&mut archive, name, &content, stat.st_mode & 0o777, &stat).map_err(ArchiveError::Stream)?;
     finish(archive, &list, &stat).map_err(ArchiveError::Stream)
 }
 
-/// Returns the digest of a file in a [`DeployList`].
+/// Returns the digest of the content of a file.
 pub fn file_digest(content: &[u8]) -> String {
     blake3::hash(content).to_hex().to_string()
+}
+
+/// Returns the key of a path in a [`DeployList`]: for each of its names, a slash and a digest of the path up to there. So the key
+/// of a folder begins those of its files.
+pub fn listed_key(path: &str) -> String {
+    let (mut key, mut hasher) = (String::new(), blake3::Hasher::new());
+    for name in Path::new(path) {
+        hasher.update(b"/").update(name.as_bytes());
+        key.push('/');
+        key.push_str(&hasher.finalize().to_hex()[..KEY_DIGITS]);
+    }
+    key
+}
+
+/// Binds a [`file_digest`] to the path of its file, as a [`DeployList`] has it.
+pub fn listed_digest(path: &str, digest: &str) -> String {
+    format!("{:032x}", term(path.as_bytes(), digest.as_bytes()))
 }
 
 /// Gives a user those folders, and those files of the list, that belong to the owner of the root. The root comes last, so the
@@ -308,7 +345,10 @@ pub fn give_deployed_files(root: &Path, list: &DeployList, user: u32) -> Result<
     let (opened, user) = (open_root(root)?, Some(Uid::from_raw(user)));
     let owner = fs::fstat(&opened).map_err(failed("open", b""))?.st_uid;
     walk(open_root(root)?, b"", 0, &mut |found| {
-        let is_listed = list.sent.is_some() || list.written.contains_key(&*String::from_utf8_lossy(found.path));
+        let is_listed = list.sent.is_some()
+            || list
+                .written
+                .contains_key(&listed_key(&String::from_utf8_lossy(found.path)));
         if found.stat.st_uid == owner && (is_listed || FileType::from_raw_mode(found.stat.st_mode).is_dir()) {
             let given = fs::chownat(found.folder, found.name, user, None, AtFlags::SYMLINK_NOFOLLOW);
             given.map_err(failed("set the owner of", found.path))?;
@@ -374,6 +414,18 @@ mod tests {
         };
         let text = serde_json::to_string(&whole).unwrap();
         assert_eq!(serde_json::from_str::<DeployList>(&text).unwrap(), whole);
+    }
+
+    #[test]
+    fn a_list_holds_no_name_and_no_digest_of_a_content_alone() {
+        let (mut list, digest) = (DeployList::default(), file_digest(b"same"));
+        list.add(["uploads/secret", "uploads/other"].map(|path| (path.to_owned(), digest.clone())));
+        let text = serde_json::to_string(&list).unwrap();
+        for hidden in ["uploads", "secret", "other", &digest[..16]] {
+            assert!(!text.contains(hidden), "{text}");
+        }
+        assert_eq!(list.written.values().collect::<BTreeSet<_>>().len(), 2);
+        assert!(!list.hide_names());
     }
 
     #[test]

@@ -26,7 +26,7 @@ mod writer;
 
 pub use deployed::{
     DEPLOY_LIST_FILE, DeployList, FolderIdentity, FolderSurvey, copy_folder, file_digest, give_deployed_files,
-    read_folder, stamp_folder, write_file_archive, write_folder_archive,
+    listed_digest, listed_key, read_folder, stamp_folder, write_file_archive, write_folder_archive,
 };
 pub use entry::ArchiveSummary;
 pub use error::{ArchiveError, ArchiveFailure};

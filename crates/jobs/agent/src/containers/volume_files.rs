@@ -4,7 +4,7 @@
 //! it has that digest. Containers may change the volume at any moment, so each step opens one name and follows no link.
 //! Everything here blocks, and [`super::files_program`] runs what needs root's access.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::io::{self, Read};
 use std::os::fd::AsRawFd as _;
@@ -14,7 +14,7 @@ use std::path::{Component, Path, PathBuf};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use revoada_scheduler::{DEPLOYED_OPTION, DeployedFiles, SINGLE_FILE};
-use revoada_volume_archive::{DEPLOY_LIST_FILE, DeployList, file_digest, stamp_folder};
+use revoada_volume_archive::{DEPLOY_LIST_FILE, DeployList, file_digest, listed_digest, listed_key, stamp_folder};
 use rustix::fs::{self, AtFlags, FileType, Gid, Mode, Stat, Uid};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
@@ -167,7 +167,7 @@ impl VolumeContent {
 
     /// Returns the digests of its files, by their paths.
     pub fn digests(&self) -> BTreeMap<String, String> {
-        let digest = |file: &JobFile| Some((key_of(&file.path), file_digest(file.content.as_ref()?)));
+        let digest = |file: &JobFile| Some((text_of(&file.path), file_digest(file.content.as_ref()?)));
         self.files.iter().filter_map(digest).collect()
     }
 
@@ -181,7 +181,10 @@ impl VolumeContent {
     /// volume has something else, or which were deleted there.
     pub fn fill(&self, root: &Path, submit_ns: u64) -> io::Result<Vec<PathBuf>> {
         let volume = ConfinedFolder::open(root)?;
-        let list = read_list(&volume).unwrap_or_default();
+        let mut list = read_stored_list(&volume).unwrap_or_default();
+        if list.hide_names() {
+            write_list(&volume, &list)?;
+        }
         // A replica that restarts during an update must not undo it.
         let is_current = list.sent.is_none() && list.submit_ns <= Some(submit_ns);
         let kept = match is_current {
@@ -225,7 +228,7 @@ impl VolumeContent {
         }
         if self.is_single_file() {
             // The user has chosen the service's file over this one, and is asked again only about another one.
-            list.written.extend(self.digests());
+            list.add(self.digests());
         }
         if list != before {
             write_list(volume, &list)?;
@@ -235,19 +238,21 @@ impl VolumeContent {
 
     /// Deletes the files that other versions have written into the mounted folder and nobody has changed, and forgets the rest.
     fn delete_others(&self, volume: &ConfinedFolder, list: &mut DeployList) -> io::Result<()> {
-        let own = self.digests();
-        let is_other = |path: &&String| Path::new(path).starts_with(&self.subpath) && !own.contains_key(*path);
-        let mut others: Vec<String> = list.written.keys().filter(is_other).cloned().collect();
-        if others.is_empty() {
+        let own: BTreeSet<String> = self.digests().keys().map(|path| listed_key(path)).collect();
+        let mounted = listed_key(&text_of(&self.subpath));
+        let is_other = |key: &&String| key.starts_with(&mounted) && !own.contains(*key);
+        let keys: BTreeSet<String> = list.written.keys().filter(is_other).cloned().collect();
+        if keys.is_empty() {
             return Ok(());
         }
         let before = list.clone();
-        for path in &others {
-            list.written.remove(path);
-            list.found.remove(path);
+        for key in &keys {
+            list.written.remove(key);
+            list.found.remove(key);
         }
         // A file that is listed and missing would count as deleted by the service.
         write_list(volume, list)?;
+        let mut others = find_paths(volume, Path::new(""), &keys);
         others.retain(|path| is_deletable(volume, &before, path));
         for path in others.iter().map(Path::new) {
             let (folder, name) = open_parent(volume, path)?;
@@ -264,8 +269,33 @@ impl VolumeContent {
     }
 }
 
-fn key_of(path: &Path) -> String {
+fn text_of(path: &Path) -> String {
     path.to_string_lossy().into_owned()
+}
+
+/// Returns the paths that have these keys below the folder at `path`. It enters only the folders that lead to them.
+fn find_paths(folder: &ConfinedFolder, path: &Path, keys: &BTreeSet<String>) -> Vec<String> {
+    let mut paths = Vec::new();
+    for entry in std::fs::read_dir(path_of(folder))
+        .into_iter()
+        .flatten()
+        .map_while(Result::ok)
+    {
+        let name = entry.file_name();
+        let below = path.join(&name);
+        let key = listed_key(&text_of(&below));
+        if keys.contains(&key) {
+            paths.push(text_of(&below));
+        }
+        let inside = format!("{key}/");
+        let next = keys.range(inside.clone()..).next();
+        if next.is_some_and(|next| next.starts_with(&inside))
+            && let Ok(inner) = folder.enter(&name)
+        {
+            paths.extend(find_paths(&inner, &below, keys));
+        }
+    }
+    paths
 }
 
 /// Returns true if a volume is empty. The engine gives only such a volume to the container's user, so it is opened to all.
@@ -278,6 +308,12 @@ fn open_to_all_if_empty(root: &Path) -> io::Result<bool> {
 }
 
 fn read_list(volume: &ConfinedFolder) -> Option<DeployList> {
+    let mut list = read_stored_list(volume)?;
+    list.hide_names();
+    Some(list)
+}
+
+fn read_stored_list(volume: &ConfinedFolder) -> Option<DeployList> {
     serde_json::from_slice(&read(volume, DEPLOY_LIST_FILE.as_ref()).ok()?).ok()
 }
 
@@ -300,13 +336,14 @@ fn open_parent<'a>(volume: &ConfinedFolder, path: &'a Path) -> io::Result<(Confi
 
 fn present_digest(volume: &ConfinedFolder, path: &str) -> Option<String> {
     let (folder, name) = open_parent(volume, path.as_ref()).ok()?;
-    Some(file_digest(&read(&folder, name).ok()?))
+    Some(listed_digest(path, &file_digest(&read(&folder, name).ok()?)))
 }
 
 /// Returns true for a listed file that a job has added, and that nobody has changed.
 fn is_deletable(volume: &ConfinedFolder, list: &DeployList, path: &str) -> bool {
-    !list.found.contains(path)
-        && present_digest(volume, path).as_ref() == list.written.get(path)
+    let key = listed_key(path);
+    !list.found.contains(&key)
+        && present_digest(volume, path).as_ref() == list.written.get(&key)
         && open_parent(volume, path.as_ref()).is_ok_and(|(folder, name)| !has_journal(&folder, name))
 }
 
@@ -317,7 +354,11 @@ fn compare(folder: &ConfinedFolder, list: DeployList) -> DeployedFiles {
         (files.sent_stamp, files.sent_digest) = (sent.stamp, sent.digest);
         return files;
     }
-    for path in list.written.keys() {
+    let keys: BTreeSet<String> = list.written.keys().cloned().collect();
+    for path in &find_paths(folder, Path::new(""), &keys) {
+        files
+            .written
+            .insert(path.clone(), list.written[&listed_key(path)].clone());
         if let Some(digest) = present_digest(folder, path) {
             files.present.insert(path.clone(), digest);
         }
@@ -326,10 +367,10 @@ fn compare(folder: &ConfinedFolder, list: DeployList) -> DeployedFiles {
         }
     }
     let listed = list.written.len() as u64;
-    files.is_touched = files.present != list.written
+    files.is_touched = files.present != files.written
+        || files.written.len() != keys.len()
         || !list.found.is_empty()
         || !stamp_folder(&root, listed).is_ok_and(|found| found.identity.files == listed);
-    files.written = list.written;
     files
 }
 
@@ -384,10 +425,9 @@ impl CopyToSave {
     }
 
     fn list(&self) -> DeployList {
-        DeployList {
-            written: self.written.clone(),
-            ..DeployList::default()
-        }
+        let mut list = DeployList::default();
+        list.add(self.written.clone());
+        list
     }
 
     /// Returns true unless it is as it began, or does not exist. One that the task has made unreadable counts as changed.
@@ -454,11 +494,13 @@ impl JobFile {
         let (Some(parent), Some(name)) = (self.path.parent(), self.path.file_name()) else {
             return Ok(false);
         };
-        let (key, wanted) = (key_of(&self.path), file_digest(content));
+        let path = text_of(&self.path);
+        let digest_of = |bytes: &[u8]| listed_digest(&path, &file_digest(bytes));
+        let (key, wanted) = (listed_key(&path), digest_of(content));
         let last = list.written.get(&key).cloned();
         let folder = open_folder(volume, parent, last.is_none())?;
         let mode = self.mode.unwrap_or(FILE_MODE);
-        match read(&folder, name).map(|found| file_digest(&found)) {
+        match read(&folder, name).map(|found| digest_of(&found)) {
             // A database with a journal has changed, even if its own file has not.
             Ok(found) if found != wanted && has_journal(&folder, name) => return Ok(false),
             Ok(found) if found == wanted || Some(&found) == last.as_ref() => {
@@ -649,6 +691,31 @@ mod tests {
     }
 
     #[test]
+    fn a_list_of_0_8_0_is_read_and_loses_its_names_at_the_next_start() {
+        let volume = tempfile::tempdir().unwrap();
+        let (root, at) = (volume.path(), |path: &str| volume.path().join(path));
+        let paths = ["uploads/secret", "uploads/dropped", "uploads/removed"];
+        let old = BTreeMap::from(paths.map(|path| (path, file_digest(b"1"))));
+        write(at(DEPLOY_LIST_FILE), serde_json::to_vec(&old).unwrap()).unwrap();
+        create_dir(at("uploads")).unwrap();
+        for path in paths {
+            write(at(path), "1").unwrap();
+        }
+        assert!(!examine(root).unwrap().is_touched);
+        remove_file(at("uploads/removed")).unwrap();
+        assert!(examine(root).unwrap().is_touched);
+
+        assert_eq!(fill(root, "", &paths.map(|path| (path, "1"))), ["uploads/removed"]);
+        let list = read_to_string(at(DEPLOY_LIST_FILE)).unwrap();
+        for hidden in ["uploads", "secret", "dropped", "removed", &file_digest(b"1")] {
+            assert!(!list.contains(hidden), "{list}");
+        }
+        deploy(root, 1, &[("uploads/secret", "2")]);
+        assert_eq!(read_to_string(at("uploads/secret")).unwrap(), "2");
+        assert!(!at("uploads/dropped").exists() && !examine(root).unwrap().is_touched);
+    }
+
+    #[test]
     fn folders_get_their_modes_only_when_they_are_created() {
         let volume = tempfile::tempdir().unwrap();
         let files =
@@ -684,8 +751,9 @@ mod tests {
         copy.save(volume.path()).unwrap();
         assert_eq!(of_job("2").fill(volume.path(), 0).unwrap(), [Path::new(SINGLE_FILE)]);
         let found = examine(volume.path()).unwrap();
-        assert_eq!(found.present[SINGLE_FILE], file_digest(b"theirs"));
-        assert_eq!(found.written, of_job("2").digests());
+        let digest_of = |text: &str| listed_digest(SINGLE_FILE, &file_digest(text.as_bytes()));
+        assert_eq!(found.present[SINGLE_FILE], digest_of("theirs"));
+        assert_eq!(found.written[SINGLE_FILE], digest_of("2"));
 
         remove_file(&file).unwrap();
         symlink(volume.path().join(SINGLE_FILE), &file).unwrap();

@@ -65,9 +65,9 @@ pub fn kept_copy_name(job: &str, group: &str, index: u32, task: &str, target: &s
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DeployedFiles {
-    /// The digests of the files that jobs have written, by their paths in the volume.
+    /// The listed digests of the files that jobs have written, by their paths in the volume. Those that were deleted are absent.
     pub written: BTreeMap<String, String>,
-    /// The digests that they have now. Those that were deleted are absent.
+    /// The digests that they have now, bound to their paths in the same way.
     pub present: BTreeMap<String, String>,
     /// Those that a job without them would delete.
     pub deletable: BTreeSet<String>,

@@ -2,7 +2,7 @@
 
 use revoada_jobspec::compose::{JobMount, RelativeFile};
 use revoada_scheduler::{DeployedFiles, SINGLE_FILE, deployed_volume, kept_copy_name};
-use revoada_volume_archive::file_digest;
+use revoada_volume_archive::{file_digest, listed_digest};
 
 use super::questions::Answer;
 use super::steps::{ImportSource, PlannedImport};
@@ -27,11 +27,12 @@ pub(super) fn kept_names(job: &str, mount: JobMount<'_>) -> Vec<String> {
 impl RelativePlan<'_> {
     pub(super) async fn plan_files(&mut self) -> Result<(), CliError> {
         for file in self.prepared.relative.files.clone() {
+            let own_digest = listed_digest(SINGLE_FILE, &file_digest(&file.content));
             let mut conflicts = Vec::new();
             for name in self.volumes_of(&file) {
                 for listed in self.volumes_named(&name) {
                     let files = deployed_files(self.context, &self.prepared.named, &listed).await?;
-                    if files.is_some_and(|files| is_conflict(&files, &file_digest(&file.content))) {
+                    if files.is_some_and(|files| is_conflict(&files, &own_digest)) {
                         conflicts.push(listed);
                     }
                 }
