@@ -8,12 +8,13 @@ use std::ops::Deref;
 
 use revoada_core::access::AccessVerb;
 use revoada_jobspec::JobMasks;
-use revoada_scheduler::{JobVersion, NamespacedName, WorkState};
+use revoada_scheduler::{JobSource, JobVersion, NamespacedName, WorkState};
 use revoada_store::access::CallerStanding;
 
 use crate::permission::NomadPermission;
 
-/// A version that a caller may get whole. Without `get` on the secrets of its namespace, a Compose job has masks and no source.
+/// A version that a caller may get whole. Without `get` on the secrets of its namespace, a Compose job has masks, and
+/// its source only names its files and profiles.
 pub(crate) struct ShownVersion<'a>(Cow<'a, JobVersion>);
 
 impl<'a> ShownVersion<'a> {
@@ -29,7 +30,7 @@ impl<'a> ShownVersion<'a> {
         {
             return Self(Cow::Owned(JobVersion {
                 job,
-                source: None,
+                source: version.source.as_ref().and_then(JobSource::only_inputs),
                 ..version.clone()
             }));
         }

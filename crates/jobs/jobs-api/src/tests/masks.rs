@@ -166,3 +166,17 @@ async fn a_masked_job_is_refused_and_a_job_file_has_no_masks() {
     api.run(plain).await;
     assert!(api.ask(&viewer, "GET /v1/job/plain", "").await.text.contains("hunter"));
 }
+
+#[tokio::test]
+async fn the_masks_keep_the_names_of_files_and_profiles() {
+    let api = Fixture::start().await;
+    let viewer = api.user("viewer", "view", "").await;
+    let flags = json!({"file:compose.yaml": "hunter", "profile:mail": "", "hunter": ""});
+    let source = json!({"Format": "compose", "Source": "hunter", "Variables": "hunter", "VariableFlags": flags});
+    let body = json!({"Job": shop("hunter"), "Submission": source});
+    api.ask(&api.root, "PUT /v1/jobs", &body.to_string()).await.json();
+    let answer = api.ask(&viewer, "GET /v1/job/shop/submission?version=0", "").await;
+    assert!(!answer.text.contains("hunter"), "{}", answer.text);
+    let expected = json!({"file:compose.yaml": "", "profile:mail": ""});
+    assert_eq!(answer.json()["VariableFlags"], expected);
+}

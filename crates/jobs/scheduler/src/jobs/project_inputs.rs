@@ -27,6 +27,19 @@ pub struct JobSource {
     pub variable_flags: StringMap,
 }
 
+impl JobSource {
+    /// Returns only the names of its Compose files and profiles, which hold no secret; none if it records no project.
+    pub fn only_inputs(&self) -> Option<Self> {
+        let is_input = |key: &&String| key.starts_with(FILE) || key.starts_with(PROFILE);
+        let keys = self.variable_flags.keys().filter(is_input);
+        (self.format == FORMAT).then(|| Self {
+            format: FORMAT.to_owned(),
+            variable_flags: keys.map(|key| (key.clone(), String::new())).collect(),
+            ..Self::default()
+        })
+    }
+}
+
 /// The files and the enabled profiles of a Compose project.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ProjectInputs {
