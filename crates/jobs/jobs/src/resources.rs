@@ -172,7 +172,7 @@ impl RunningBackend {
                      submitted ({why}): apply them again"
                 )));
             }
-            // The same resource has a new job after a push of its image. The answer to an outdated one has no body.
+            // The same resource has a new job after a push of its image. A leader of 0.8.0 may answer without a body.
             let is_changed = read_json(answer.into_body()).await.unwrap_or(false);
             if is_changed && results[position].action == ApplyAction::Unchanged {
                 results[position].action = ApplyAction::Updated;

@@ -276,13 +276,25 @@ impl TermState {
     }
 
     async fn run_resource(&self, body: Body) -> Result<Response, WorkFailure> {
+        let request: ResourceJob = read_json(body).await.map_err(|error| invalid(&error))?;
+        let mut is_changed = false;
+        for command in self.commands_for_resource(request).await? {
+            let outcome = self.execute(command).await?;
+            // The last command decides: it registers the job.
+            is_changed = outcome.job_modify_index == outcome.index;
+        }
+        Ok(encode(&is_changed).into_response())
+    }
+
+    /// Returns the commands that store the secrets and the job of a resource; none if a newer revision runs.
+    pub(super) async fn commands_for_resource(&self, request: ResourceJob) -> Result<Vec<WorkCommand>, WorkFailure> {
         let ResourceJob {
             job,
             secrets,
             resource,
             author,
             has_host_access,
-        } = read_json(body).await.map_err(|error| invalid(&error))?;
+        } = request;
         let (state, key) = (self.newest().await?, job.key());
         let record = state.get::<JobRecord>(&key);
         let has_finished = resource.kind == "Job" && record.is_some_and(|record| record.status == JobStatus::Dead);
@@ -302,10 +314,10 @@ impl TermState {
                 );
                 return Err(WorkRefused::Conflict(why).into());
             }
-            Some((Some(known), _)) if known.revision > resource.revision => return Ok(Response::default()),
+            Some((Some(known), _)) if known.revision > resource.revision => return Ok(Vec::new()),
             _ => {}
         }
-        let variable = secrets_of(&key);
+        let (variable, mut commands) = (secrets_of(&key), Vec::new());
         if !secrets.is_empty()
             && state
                 .get::<JobVariable>(&variable)
@@ -326,14 +338,13 @@ impl TermState {
                     name: key.namespace,
                     ..JobNamespace::default()
                 };
-                self.execute(WorkCommand::PutNamespace(namespace)).await?;
+                commands.push(WorkCommand::PutNamespace(namespace));
             }
-            self.execute(WorkCommand::PutVariable {
+            commands.push(WorkCommand::PutVariable {
                 key: variable,
                 items: secrets,
                 check_index: None,
-            })
-            .await?;
+            });
         }
         let host_paths = Some(survey_host_paths(self, &job).await);
         let registration = JobRegistration {
@@ -344,9 +355,8 @@ impl TermState {
             create_namespace: true,
             ..JobRegistration::default()
         };
-        let outcome = self.execute(WorkCommand::Register(registration)).await?;
-        let is_changed = outcome.job_modify_index == outcome.index;
-        Ok(encode(&is_changed).into_response())
+        commands.push(WorkCommand::Register(registration));
+        Ok(commands)
     }
 }
 

@@ -2,8 +2,8 @@
 
 use axum::body::Body;
 use axum::response::Response;
-use revoada_jobs_api::{JobsCluster as _, WorkFailure, survey_host_paths};
-use revoada_scheduler::{JobRegistration, WorkCommand, WorkRefused, WorkState};
+use revoada_jobs_api::{JobsCluster as _, WorkFailure};
+use revoada_scheduler::{WorkRefused, WorkState};
 use revoada_system::task;
 
 use super::term::TermState;
@@ -12,20 +12,13 @@ use crate::message::{ResourceJob, read_json};
 impl TermState {
     pub(super) async fn try_resource(&self, body: Body) -> Result<Response, WorkFailure> {
         let read = read_json::<ResourceJob>(body).await;
-        let ResourceJob { job, mut resource, .. } = read.map_err(|error| WorkRefused::Invalid(error.to_string()))?;
+        let mut request = read.map_err(|error| WorkRefused::Invalid(error.to_string()))?;
         // It has no revision yet, and an older one than the job's would pass unchecked.
-        resource.revision = u64::MAX;
-        let job = self.with_image_digests(job).await?;
-        let host_paths = Some(survey_host_paths(self, &job).await);
-        let registration = JobRegistration {
-            job,
-            host_paths,
-            resource: Some(resource),
-            create_namespace: true,
-            ..JobRegistration::default()
-        };
+        request.resource.revision = u64::MAX;
+        let commands = self.commands_for_resource(request).await?;
         let (mut trial, now_ns) = (WorkState::clone(&*self.newest().await?), self.now_ns());
-        task::blocking(move || trial.execute(WorkCommand::Register(registration), now_ns).map(drop)).await?;
+        let run = move |command| trial.execute(command, now_ns).map(drop);
+        task::blocking(move || commands.into_iter().try_for_each(run)).await?;
         Ok(Response::default())
     }
 }
