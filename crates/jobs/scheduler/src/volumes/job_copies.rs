@@ -18,9 +18,9 @@ use super::transfers::is_plain_volume_name;
 use crate::jobs::submissions::edited;
 use crate::nodes::assignments::{JOB_VARIABLES, reads_services, variable_paths};
 use crate::{
-    Allocation, ImageFolder, JobDocument, JobRecord, JobRegistration, JobSpec, JobVariable, MetaEntry, MirrorOptions,
-    NamespacedName, StringMap, TaskGroup, VolumeOwner, VolumeRecord, VolumeStatus, WorkOutcome, WorkRefused, WorkState,
-    is_volume_name,
+    Allocation, ImageFolder, JobDocument, JobRecord, JobRegistration, JobSpec, JobVariable, JobVersion, MetaEntry,
+    MirrorOptions, NamespacedName, SingleInstances, StringMap, TaskGroup, VolumeOwner, VolumeRecord, VolumeStatus,
+    WorkOutcome, WorkRefused, WorkState, is_volume_name,
 };
 
 /// The copy of a job, which is not stored yet.
@@ -391,6 +391,18 @@ impl WorkState {
             author: COPY_AUTHOR.to_owned(),
             ..JobRegistration::default()
         })?;
+        // The copy runs no resource, from which the rule would follow.
+        if self
+            .newest_version(&copy.original.key())
+            .map(|original| original.single)
+            == Some(SingleInstances::All)
+        {
+            let version = self.newest_for(&key)?;
+            self.put(JobVersion {
+                single: SingleInstances::All,
+                ..(*version).clone()
+            });
+        }
         for (path, items) in copy.variables {
             let variable = NamespacedName::new(&key.namespace, path);
             if self.get::<JobVariable>(&variable).is_none() {
