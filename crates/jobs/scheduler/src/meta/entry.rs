@@ -97,6 +97,18 @@ fn joined(items: impl Iterator<Item = String>, separator: &str) -> Option<String
     items.reduce(|all, next| all + separator + &next)
 }
 
+impl ImageCheckTiming {
+    /// Removes the entry from the JSON of a task, and returns it. `Meta` goes with its last entry.
+    pub fn take_from(task: &mut Value) -> Option<Self> {
+        let entries = task.get_mut("Meta")?.as_object_mut()?;
+        let timing = entries.shift_remove(key::IMAGE_CHECK)?;
+        if entries.is_empty() {
+            task.as_object_mut()?.shift_remove("Meta");
+        }
+        Some(Self::read(timing.as_str()?))
+    }
+}
+
 impl RecordedImage {
     /// Removes the record from the JSON of a task, and returns it.
     pub fn take_from(task: &mut Value) -> Option<Self> {

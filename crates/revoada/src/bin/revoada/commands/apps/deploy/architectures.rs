@@ -10,6 +10,8 @@ use serde_json::{Value, json};
 
 use crate::commands::apps::image::name::{CLUSTER_REGISTRY, ClusterImageName};
 use crate::commands::apps::job::api::if_found;
+use crate::commands::apps::job::former_version;
+use crate::commands::apps::job::input::PreparedJob;
 use crate::connect::CommandContext;
 use crate::failure::CliError;
 
@@ -24,13 +26,21 @@ impl BuiltServices {
         Self(built.map(|(name, _)| name.clone()).collect())
     }
 
-    /// Constrains the groups of `job` that run their images, as far as the registry has those. `model` has the images' names.
-    pub async fn constrain(
+    /// Gives a job its last form before it is sent. One that is unchanged since 0.8.0 stays as it is.
+    pub async fn complete(
         &self,
         context: &CommandContext,
         model: &ComposeModel,
-        job: &mut Value,
+        prepared: &mut PreparedJob,
     ) -> Result<(), CliError> {
+        if Box::pin(former_version::adapt(context, prepared)).await? {
+            return Ok(());
+        }
+        self.constrain(context, model, &mut prepared.job).await
+    }
+
+    /// Constrains the groups of `job` that run their images, as far as the registry has those. `model` has the images' names.
+    async fn constrain(&self, context: &CommandContext, model: &ComposeModel, job: &mut Value) -> Result<(), CliError> {
         let images = self
             .0
             .iter()

@@ -150,7 +150,7 @@ pub async fn run(context: &CommandContext, arguments: &DeployArguments) -> Comma
     Box::pin(volumes.of_project(&mut prepared, &model)).await?;
     Box::pin(arguments.large_paths.before_job(context, &prepared.job, *dry_run)).await?;
     if *dry_run {
-        Box::pin(built.constrain(context, &model, &mut prepared.job)).await?;
+        Box::pin(built.complete(context, &model, &mut prepared)).await?;
         let planned = Box::pin(submit::submit(context, &prepared, None, true)).await?;
         let services: Vec<&str> = builds.iter().map(|build| build.service.as_str()).collect();
         let mut report =
@@ -169,7 +169,7 @@ pub async fn run(context: &CommandContext, arguments: &DeployArguments) -> Comma
         arguments.engine.as_deref(),
     ))
     .await?;
-    Box::pin(built.constrain(context, &model, &mut prepared.job)).await?;
+    Box::pin(built.complete(context, &model, &mut prepared)).await?;
     let earlier = Box::pin(EarlierState::read(context, &prepared)).await?;
     let submitted = Box::pin(submit::submit(context, &prepared, None, false)).await?;
     let watch = RolloutWatch {

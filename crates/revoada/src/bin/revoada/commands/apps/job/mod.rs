@@ -10,6 +10,7 @@ pub mod documents;
 pub mod drain;
 pub mod environment;
 pub mod exec;
+pub mod former_version;
 pub mod history;
 pub mod input;
 pub mod job_variables;

@@ -117,6 +117,7 @@ impl AppliedWork {
                     is_dry_run: arguments.dry_run,
                 };
                 Box::pin(relative::plan(context, &mut job, options)).await?;
+                Box::pin(super::former_version::adapt(context, &mut job)).await?;
                 Box::pin(volumes.of_project(&mut job, &model)).await?;
                 work.steps.push(ApplyStep::Job(Box::new(job)));
             }
