@@ -181,15 +181,14 @@ impl RunningBackend {
         Ok(results)
     }
 
-    /// Returns an error if the leader would refuse a job. A leader of 0.8.0 cannot be asked.
+    /// Returns an error if the leader would refuse a job.
     async fn try_job(&self, job: &ResourceJob) -> Result<(), StoreError> {
-        if self.settings.consensus.feature_level() < FeatureLevel::NEWEST {
-            return Ok(());
-        }
+        let is_upgrading = self.settings.consensus.feature_level() < FeatureLevel::NEWEST;
         let body = encode(job);
         let mut request = || post(path::RESOURCE_TRIAL, body.clone());
         let answer = self.service.ask_leader(&mut request, true).await;
-        if answer.status().is_success() {
+        // A leader of 0.8.0 forbids the paths that it does not know. A newer one refuses more during an upgrade than after it.
+        if answer.status().is_success() || (is_upgrading && answer.status() == axum::http::StatusCode::FORBIDDEN) {
             return Ok(());
         }
         Err(read_refusal(answer).await)
@@ -238,7 +237,7 @@ impl RunningBackend {
         });
         let (job, secrets) = admitted.await.map_err(refused)?;
         self.require_images(reference, &job).await?;
-        // The leader's refusal would come after the resource is stored.
+        // A leader of 0.8.0 would ignore the protection.
         if let Some(protection) = job.protection_after_upgrade()
             && self.settings.consensus.feature_level() < FeatureLevel::NEWEST
         {
