@@ -20,6 +20,7 @@ pub(crate) mod interruption;
 pub(crate) mod kept_copies;
 mod leftovers;
 mod listeners;
+mod lost_exits;
 mod memory_volumes;
 pub(crate) mod mounts;
 pub(crate) mod options;

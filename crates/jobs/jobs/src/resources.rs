@@ -16,7 +16,7 @@ use revoada_core::access::{AccessRequest, AccessSubject, AccessVerb, GROUP, HOST
 use revoada_core::resource::{KindSelector, Resource, ResourceRef};
 use revoada_core::versions::{Authorship, RecordedVersion};
 use revoada_jobspec::{JobTarget, PodJob, ReferencedDocuments, admit_job, host_options, job_of_resource, runs_as_job};
-use revoada_scheduler::JobResource;
+use revoada_scheduler::{JobDocument, JobResource};
 use revoada_store::access::AccessControl;
 use revoada_store::versions::ResourceVersions;
 use revoada_store::{

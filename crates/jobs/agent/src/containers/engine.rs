@@ -21,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 
+use super::lost_exits;
 use crate::driver::{CommandLine, TaskSetupError};
 
 /// Time limit of a question to the engine.
@@ -248,7 +249,17 @@ impl EngineClient {
 
     /// Kills and deletes containers.
     pub async fn remove(&self, containers: &[&str]) -> Result<(), EngineCallError> {
-        self.call(&self.removal(containers), CHANGE_TIME).await.map(drop)
+        let remove = async || self.call(&self.removal(containers), CHANGE_TIME).await.map(drop);
+        match remove().await {
+            Err(error) if self.is_podman && !error.is_timeout => {
+                let paused = self.ask(&lost_exits::LIST_PAUSED).await.unwrap_or_default();
+                match lost_exits::record(&lost_exits::exits_folder(), &paused, containers) {
+                    Ok(true) => remove().await,
+                    _ => Err(error),
+                }
+            }
+            result => result,
+        }
     }
 
     /// Stops containers with their own signals and time limits. A failure is left to the removal that follows.
