@@ -45,6 +45,36 @@ async fn a_file_that_names_a_missing_volume_is_refused_with_the_commands_that_pr
     exits(&rig, 1, "get PersistentVolumeClaim rows");
 }
 
+#[tokio::test]
+async fn an_engine_that_denies_access_is_questioned_only_if_a_volume_would_start_empty() {
+    let mut rig = JobsRig::prepare("solo", 1);
+    rig.start().await;
+    let engine = rig.file("denying", "#!/bin/sh\necho 'connect: permission denied' >&2\nexit 1\n");
+    fs::set_permissions(&engine, fs::Permissions::from_mode(0o755)).unwrap();
+    rig.file(
+        "shop.yaml",
+        "name: shop\nservices: {db: {image: localhost/pg, volumes: ['rows:/d']}}\nvolumes: {rows: {}}",
+    );
+    rig.file("web.yaml", "name: web\nservices: {web: {image: localhost/web}}");
+    let denied = |code: i32, words: &str| exits(&rig, code, &format!("{words} --engine {}", engine.display()));
+    for (code, words) in [
+        (0, "apply -f shop.yaml --dry-run"),
+        (2, "apply -f shop.yaml"),
+        (2, "deploy -f shop.yaml --yes"),
+        (2, "deploy -f shop.yaml --import-volumes"),
+    ] {
+        let text = denied(code, words);
+        assert!(
+            text.contains("shop_rows would start empty") && text.contains("--empty-volumes"),
+            "{text}"
+        );
+    }
+    exits(&rig, 1, "job status shop");
+    denied(0, "apply -f web.yaml");
+    denied(0, "apply -f shop.yaml --empty-volumes");
+    denied(0, "apply -f shop.yaml");
+}
+
 /// The project of the guide. The image of `cache` declares the volume `/data`.
 const SHOP: &str = "\
 services:

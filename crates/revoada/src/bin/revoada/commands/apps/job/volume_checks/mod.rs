@@ -17,7 +17,7 @@ use std::path::Path;
 use clap::Args;
 use revoada_core::access::{AccessRequest, AccessVerb, JOBS_GROUP};
 use revoada_core::text::enumerated;
-use revoada_jobspec::compose::ComposeModel;
+use revoada_jobspec::compose::{ComposeModel, DeclaredVolume};
 use revoada_scheduler::missing_volume_advice;
 use serde_json::Value;
 
@@ -31,6 +31,7 @@ use crate::confirm::{Choice, choose, confirm_by_flag};
 use crate::connect::CommandContext;
 use crate::failure::CliError;
 
+const EMPTY_FLAG: &str = "--empty-volumes";
 const SWITCH_FLAG: &str = "--switch-volumes";
 
 /// The answers to the question about this machine's volumes; true stands for their import.
@@ -43,7 +44,7 @@ const OLD_DATA: [Choice<bool>; 2] = [
     },
     Choice {
         word: "empty",
-        flag: "--empty-volumes",
+        flag: EMPTY_FLAG,
         effect: "start without their data",
         value: false,
     },
@@ -138,15 +139,40 @@ impl VolumeChecks<'_> {
         let external = declared.iter().filter(|volume| volume.is_external);
         let mounted = external.filter(|volume| mounts.iter().any(|mount| mount.source == volume.name));
         prepared.external_volumes = mounted.map(|volume| volume.name.clone()).collect();
+        let mut unsearched = Vec::new();
         if !self.answers.empty_volumes {
             let imports = self.answers.import_volumes;
-            prepared.old_project =
-                OldProject::find(self.context, self.engine, &prepared.job, &declared, stored, imports).await?;
+            let search = OldProject::find(self.context, self.engine, &prepared.job, &declared, stored, imports).await?;
+            prepared.old_project = search.project;
+            if search.is_denied {
+                unsearched = new_empty_volumes(&mounts, &declared, stored);
+            }
         }
         // No question comes before a refusal that no answer avoids.
         require_external(prepared, stored)?;
+        self.ask_about_unsearched(prepared, &unsearched).await?;
         self.ask_about_old_project(prepared).await?;
         require_external(prepared, stored)
+    }
+
+    /// Asks before volumes start empty whose data may be in an engine that denies access.
+    async fn ask_about_unsearched(&self, prepared: &mut PreparedJob, volumes: &[String]) -> Result<(), CliError> {
+        if volumes.is_empty() {
+            return Ok(());
+        }
+        let situation = format!(
+            "{} would start empty, while an engine of this machine that denies access may have the data",
+            enumerated(volumes)
+        );
+        if self.answers.import_volumes {
+            let hint = format!("import as a user who may use that engine, or pass {EMPTY_FLAG} instead");
+            return Err(CliError::invalid(situation).hint(hint));
+        }
+        if self.dry_run {
+            prepared.warnings.push(format!("{situation}; this needs {EMPTY_FLAG}"));
+            return Ok(());
+        }
+        confirm_by_flag(&situation, EMPTY_FLAG, false).await
     }
 
     /// Keeps the old project in the job only if its volumes are to be imported.
@@ -197,6 +223,19 @@ impl VolumeChecks<'_> {
             .map(|one| format!("{one}; this needs {SWITCH_FLAG}"))
             .collect())
     }
+}
+
+/// Returns the named and anonymous volumes that a job would create. It creates no external one.
+fn new_empty_volumes(mounts: &[VolumeMount], declared: &[DeclaredVolume], stored: &StoredVolumes) -> Vec<String> {
+    let starts_empty = |mount: &&VolumeMount| match declared.iter().find(|volume| volume.name == mount.source) {
+        Some(volume) => !volume.is_external,
+        None => mount.is_per_replica(),
+    };
+    let mut names = Vec::from_iter(mounts.iter().filter(starts_empty).flat_map(VolumeMount::volumes));
+    names.retain(|name| !stored.has(name));
+    names.sort();
+    names.dedup();
+    names
 }
 
 /// Refuses a job whose external volumes neither exist nor will be imported. For a user who may not list them, the leader does.

@@ -30,13 +30,20 @@ pub struct OldProject {
     volumes: Vec<OldVolume>,
 }
 
+/// The result of the search for a project in the engines of this machine.
+pub(super) struct ProjectSearch {
+    pub project: Option<OldProject>,
+    /// The job is new, and its project may be in an engine that this user may not use.
+    pub is_denied: bool,
+}
+
 /// Returns the filter for the containers of a project.
 fn of_project(name: &str) -> String {
     format!("label=com.docker.compose.project={name}")
 }
 
 impl OldProject {
-    /// Returns the project of a job in the first engine that has volumes for it which the cluster lacks. With `imports`,
+    /// Finds the project of a job in the first engine that has volumes for it which the cluster lacks. With `imports`,
     /// it refuses outdated copies in the cluster, on which the services would start instead.
     pub(super) async fn find(
         context: &CommandContext,
@@ -45,7 +52,7 @@ impl OldProject {
         declared: &[DeclaredVolume],
         stored: &StoredVolumes,
         imports: bool,
-    ) -> Result<Option<Self>, CliError> {
+    ) -> Result<ProjectSearch, CliError> {
         let (name, answering) = (text(&job["ID"]).to_owned(), LocalEngine::all_that_answer(chosen).await);
         let skippable = |error: CliError| error.hint("try again, or pass --empty-volumes to start without them");
         for engine in answering.engines {
@@ -66,15 +73,22 @@ impl OldProject {
             }
             let volumes = contents.wanted_by(job, declared, stored);
             if !volumes.is_empty() {
-                return Ok(Some(Self { engine, name, volumes }));
+                return Ok(ProjectSearch {
+                    project: Some(Self { engine, name, volumes }),
+                    is_denied: false,
+                });
             }
         }
-        for denial in answering.denials.iter().filter(|_| stored.mounts.is_none()) {
+        let is_denied = stored.mounts.is_none() && !answering.denials.is_empty();
+        for denial in answering.denials.iter().filter(|_| is_denied) {
             context.out.warn(&printable(&format!(
                 "cannot look for volumes of {name} on this machine, for which you may need sudo: {denial}"
             )));
         }
-        Ok(None)
+        Ok(ProjectSearch {
+            project: None,
+            is_denied,
+        })
     }
 
     /// Returns true if its import creates a volume of this name.
