@@ -31,7 +31,7 @@ use rustls::{
 };
 
 use self::certificate::readable;
-pub use self::provider::{provider, ring_provider};
+pub use self::provider::{generate_key, provider, ring_provider};
 use self::reloading::ReloadingValue;
 use self::revocation::ReloadingRevocations;
 use self::roots_file::ReloadingRoots;
@@ -263,7 +263,7 @@ impl CertificateFiles {
             parameters.not_before = (now - DAY).into();
             parameters.not_after = (now + valid).into();
         }
-        let key = rcgen::KeyPair::generate().map_err(|error| unusable(&self.key, error))?;
+        let key = generate_key().map_err(|error| unusable(&self.key, error))?;
         let cert = parameters
             .self_signed(&key)
             .map_err(|error| unusable(&self.cert, error))?;

@@ -239,7 +239,7 @@ async fn get(host: &str, port: u16, path: &str, headers: &[(String, String)]) ->
         request = request.header("host", HostAndPort { host, port }.to_string());
     }
     for (name, value) in headers {
-        request = request.header(name, value);
+        request = request.header(name, value.as_bytes());
     }
     let request = request
         .header("user-agent", "revoada-probe")

@@ -46,8 +46,7 @@ impl MetricSample {
             // Also for counters, whose names have their suffix already.
             Self::Number(number) => encoder.encode_gauge(&i64::try_from(*number).unwrap_or(i64::MAX)),
             Self::Durations { limits, counts, total } => {
-                // The library's limit for `+Inf`.
-                let limits = limits.iter().map(Duration::as_secs_f64).chain([f64::MAX]);
+                let limits = limits.iter().map(Duration::as_secs_f64).chain([f64::INFINITY]);
                 let buckets: Vec<(f64, u64)> = limits.zip(counts.iter().copied()).collect();
                 encoder.encode_histogram::<NoLabelSet>(total.as_secs_f64(), counts.iter().sum(), &buckets, None)
             }

@@ -15,7 +15,6 @@ use hyper::body::Incoming;
 use hyper::client::conn::http1::SendRequest;
 use hyper::header::{ACCEPT, CONTENT_TYPE, HOST};
 use hyper::{Method, Request, StatusCode};
-use rcgen::KeyPair;
 use revoada_core::limits;
 use revoada_net::http_client::{self, HttpCause, HttpFailure, KeptConnections, SentBody};
 use revoada_net::{handshake, tls};
@@ -96,7 +95,7 @@ impl KubernetesClient {
             group: Some(ADMINISTRATORS.to_owned()),
             hosts: Vec::new(),
         };
-        let key = KeyPair::generate().map_err(KeysError::from)?;
+        let key = revoada_net::tls::generate_key().map_err(KeysError::from)?;
         let cert = keys
             .signers
             .cluster

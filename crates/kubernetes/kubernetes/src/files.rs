@@ -86,7 +86,7 @@ impl KubernetesKeyFiles {
                     "front-proxy" => |keys| &keys.signers.front_proxy,
                     _ => |keys| &keys.signers.cluster,
                 },
-                key: KeyPair::generate()?,
+                key: revoada_net::tls::generate_key()?,
             })
         };
         let leaves = vec![

@@ -244,7 +244,7 @@ impl KubernetesKeySet {
         Ok(Self {
             cluster: CertificateAuthority::mint("kubernetes", now)?,
             front_proxy: CertificateAuthority::mint("kubernetes-front-proxy", now)?,
-            accounts: KeyPair::generate()?.serialize_pem(),
+            accounts: revoada_net::tls::generate_key()?.serialize_pem(),
         })
     }
 }
@@ -286,7 +286,7 @@ impl CertificateAuthority {
         // The leader's clock may be ahead, and nothing can replace a CA that is not valid yet.
         parameters.not_before = SystemTime::UNIX_EPOCH.into();
         parameters.not_after = (now + limits::KUBERNETES_CA_VALID).into();
-        let key = KeyPair::generate()?;
+        let key = revoada_net::tls::generate_key()?;
         Ok(Self {
             name: name.to_owned(),
             valid_ms: AuthorityValidity {
@@ -354,7 +354,7 @@ mod tests {
     fn a_certificate_is_trusted_only_for_its_purpose_and_under_its_ca() {
         let now = SystemTime::now();
         let keys = KubernetesKeys::mint(now).unwrap().signers;
-        let key = KeyPair::generate().unwrap();
+        let key = revoada_net::tls::generate_key().unwrap();
         let valid = Duration::from_secs(60);
         let mut roots = RootCertStore::empty();
         roots
@@ -421,7 +421,12 @@ mod tests {
         };
         let shown = first
             .cluster
-            .certify(&kubelet, &KeyPair::generate().unwrap(), now, Duration::from_secs(60))
+            .certify(
+                &kubelet,
+                &revoada_net::tls::generate_key().unwrap(),
+                now,
+                Duration::from_secs(60),
+            )
             .unwrap();
         // By the CA that signs, and by any trusted one.
         let is_certified =

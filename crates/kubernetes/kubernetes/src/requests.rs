@@ -189,7 +189,7 @@ mod tests {
 
     #[test]
     fn a_csr_key_is_accepted_only_on_p256() {
-        let key = KeyPair::generate().unwrap();
+        let key = revoada_net::tls::generate_key().unwrap();
         let found = PublicKey::of_request(&request_of(&key, &[])).unwrap();
         assert_eq!(found.der_bytes(), key.der_bytes());
         assert_eq!(found.subject_public_key_info(), key.subject_public_key_info());
@@ -201,7 +201,7 @@ mod tests {
 
     #[test]
     fn dns_names_and_ip_addresses_are_read_from_a_csr() {
-        let key = KeyPair::generate().unwrap();
+        let key = revoada_net::tls::generate_key().unwrap();
         let asked = ["a.b", "10.0.0.2", "fd00::2"].map(str::to_owned).to_vec();
         assert_eq!(hosts_of_request(&request_of(&key, &asked)), Some(asked));
         assert_eq!(hosts_of_request(&request_of(&key, &[])), Some(Vec::new()));
@@ -223,7 +223,7 @@ mod tests {
         roles.apply(&admitted, 1_000).unwrap();
         roles.nodes.get_mut(&node).unwrap().location.address = "10.0.0.2:7100".to_owned();
 
-        let key = KeyPair::generate().unwrap();
+        let key = revoada_net::tls::generate_key().unwrap();
         let own = ["worker-2", "10.0.0.2"].map(str::to_owned).to_vec();
         let asking = |signer: &str, user: &str, hosts: &[String]| {
             let request = CertificateParams::new(hosts).unwrap().serialize_request(&key);

@@ -8,7 +8,6 @@ use axum::http::header;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use rcgen::KeyPair;
 use revoada_core::error::ErrorKind;
 use revoada_core::timestamp::Timestamp;
 use revoada_store::admin::kubernetes::{KUBECONFIG_PATH, KUBERNETES_NODES_PATH, KubeconfigWanted, PodsLeft};
@@ -109,7 +108,7 @@ fn made(host: &KubernetesHost, wanted: &KubeconfigWanted, valid: Duration) -> Re
         group: Some(wanted.group.clone()),
         hosts: Vec::new(),
     };
-    let key = KeyPair::generate()?;
+    let key = revoada_net::tls::generate_key()?;
     let signers = host.long_lived_signers(&keys);
     let credentials = KubeconfigCredentials::Texts {
         authority: &keys.authorities(),

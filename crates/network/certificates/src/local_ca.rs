@@ -69,7 +69,7 @@ fn root_parameters(key: &KeyPair, now_ms: u64) -> CertificateParams {
 
 impl LocalCa {
     pub fn create(now_ms: u64) -> Result<Self, SigningError> {
-        let key = KeyPair::generate()?;
+        let key = revoada_net::tls::generate_key()?;
         Ok(Self {
             root: root_parameters(&key, now_ms).self_signed(&key)?.pem(),
             key: key.serialize_pem(),
@@ -84,7 +84,7 @@ impl LocalCa {
         server.subject_alt_names = CertificateParams::new([host.to_owned()])?.subject_alt_names;
         server.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         server.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-        let (root_key, key) = (KeyPair::from_pem(&self.key)?, KeyPair::generate()?);
+        let (root_key, key) = (KeyPair::from_pem(&self.key)?, revoada_net::tls::generate_key()?);
         let issuer = Issuer::new(root_parameters(&root_key, now_ms), root_key);
         let chain = server.signed_by(&key, &issuer)?.pem();
         Ok(KeyedCertificate::parse(chain, key.serialize_pem())?)

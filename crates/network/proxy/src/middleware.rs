@@ -143,7 +143,12 @@ impl Step {
 
 fn strip_prefix(request: &mut Request<RequestBody>, prefixes: &[String]) -> Option<Reply> {
     let path = request.uri().path();
-    let stripped = |prefix: &String| Some((HeaderValue::from_str(prefix).ok()?, path.strip_prefix(&**prefix)?));
+    let stripped = |prefix: &String| {
+        Some((
+            HeaderValue::from_bytes(prefix.as_bytes()).ok()?,
+            path.strip_prefix(&**prefix)?,
+        ))
+    };
     let (prefix, rest) = prefixes.iter().find_map(stripped)?;
     let rest = format!("/{}", rest.strip_prefix('/').unwrap_or(rest));
     request.headers_mut().append(&X_FORWARDED_PREFIX, prefix);

@@ -147,6 +147,14 @@ impl Signer for P521Key {
     }
 }
 
+/// Generates the key of a certificate, on P-256: every client supports that curve, and it signs several times faster than P-384.
+///
+/// # Errors
+/// The system has no random numbers.
+pub fn generate_key() -> Result<rcgen::KeyPair, rcgen::Error> {
+    rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+}
+
 /// Returns ring's cryptography as it is, for connections between nodes.
 #[expect(
     deprecated,

@@ -171,7 +171,7 @@ fn header_fault(name: &str, value: &str) -> Option<&'static str> {
     if HeaderName::try_from(name).is_err() {
         return Some("its name is not valid; use letters, digits and dashes");
     }
-    let is_invalid = HeaderValue::try_from(value).is_err();
+    let is_invalid = HeaderValue::from_bytes(value.as_bytes()).is_err();
     is_invalid.then_some("its value has a control character, such as a line break")
 }
 

@@ -26,7 +26,7 @@ pub(super) struct IssuedCertificate {
 
 /// Returns a new private key, in PEM.
 pub(super) fn new_key() -> Result<String, rcgen::Error> {
-    Ok(KeyPair::generate()?.serialize_pem())
+    Ok(revoada_net::tls::generate_key()?.serialize_pem())
 }
 
 /// Returns the time for milliseconds since 1970.
@@ -82,7 +82,7 @@ impl CertificateSigner {
             parameters.not_before = time_of(from_ms).into();
             parameters.not_after = (time_of(now_ms) + limits::HTTPS_CERTIFICATE_VALID).into();
         }
-        let key = KeyPair::generate()?;
+        let key = revoada_net::tls::generate_key()?;
         Ok(IssuedCertificate {
             certificate: self.sign(&parameters, &key)?,
             key: key.serialize_pem(),

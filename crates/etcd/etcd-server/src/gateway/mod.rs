@@ -177,7 +177,7 @@ fn failure(status: &Status) -> Response {
     let body = error(status).to_string();
     let mut response = (http_status(status.code()), [(header::CONTENT_TYPE, JSON)], body).into_response();
     if status.code() == Code::Unauthenticated
-        && let Ok(message) = HeaderValue::from_str(status.message())
+        && let Ok(message) = HeaderValue::from_bytes(status.message().as_bytes())
     {
         response.headers_mut().insert(header::WWW_AUTHENTICATE, message);
     }

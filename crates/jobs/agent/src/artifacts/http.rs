@@ -52,7 +52,9 @@ fn private_headers(address: &WebAddress, headers: &StringMap) -> Result<HeaderMa
         .map(|value| (AUTHORIZATION.as_str(), value));
     let mut all = HeaderMap::new();
     for (name, value) in login.chain(headers.iter().map(|(name, value)| (name.as_str(), value))) {
-        let header = HeaderName::try_from(name).ok().zip(HeaderValue::try_from(value).ok());
+        let header = HeaderName::try_from(name)
+            .ok()
+            .zip(HeaderValue::from_bytes(value.as_bytes()).ok());
         let added = header.and_then(|(name, value)| all.try_insert(name, value).ok());
         added.filter(|_| all.len() <= outbound::HEADERS_MAX).ok_or_else(|| {
             ArtifactError::refused(format!(

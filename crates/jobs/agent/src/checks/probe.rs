@@ -182,7 +182,7 @@ impl CheckProbe {
             if position == outbound::HEADERS_MAX {
                 return Err(io::Error::other(format!("more than {position} headers")));
             }
-            request = request.header(name, value);
+            request = request.header(name, value.as_bytes());
         }
         let address = HostAndPort {
             host: &self.host,

@@ -76,7 +76,7 @@ impl ReadView {
         body.push(']');
 
         let mut response = response_of(StatusCode::OK, JSON, body.into());
-        if let Some(token) = next.and_then(|token| HeaderValue::try_from(token).ok()) {
+        if let Some(token) = next.and_then(|token| HeaderValue::from_bytes(token.as_bytes()).ok()) {
             response.headers_mut().insert("x-nomad-nexttoken", token);
         }
         Ok(response)

@@ -14,7 +14,6 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use rcgen::KeyPair;
 use revoada_attest::{NodeId, NodeKey};
 use revoada_core::keyspace::{KeyRange, KeyspaceOperation, Revision, Txn, TxnOp, space};
 use revoada_core::limits;
@@ -564,7 +563,7 @@ fn seal_admissions(
             group: group.map(str::to_owned),
             hosts: Vec::new(),
         };
-        let key = KeyPair::generate()?;
+        let key = revoada_net::tls::generate_key()?;
         let valid = limits::KUBERNETES_LEAF_VALID;
         let cert = keys.signers.cluster.certify(&subject, &key, issued, valid)?;
         Ok(cert + &key.serialize_pem())

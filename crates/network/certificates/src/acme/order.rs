@@ -79,7 +79,7 @@ impl CertificateOrder<'_> {
     }
 
     async fn place(&self) -> Result<(Order, PendingOrder), AcmeFailure> {
-        let key = KeyPair::generate().map_err(key_failure)?.serialize_pem();
+        let key = revoada_net::tls::generate_key().map_err(key_failure)?.serialize_pem();
         let identifiers = [Identifier::Dns(self.host.to_owned())];
         let plain = NewOrder::new(&identifiers);
         let order = match self.replaces.and_then(identifier_of) {

@@ -34,7 +34,8 @@ impl BasicAuthStep {
         let challenge = format!("Basic realm=\"{}\"", realm.replace('\\', "\\\\").replace('"', "\\\""));
         Ok(Self {
             users: auth.users.iter().map(parse_user).collect::<Result<_, _>>()?,
-            challenge: HeaderValue::try_from(challenge).map_err(|_| InvalidMiddleware::Header(realm.to_owned()))?,
+            challenge: HeaderValue::try_from(challenge.into_bytes())
+                .map_err(|_| InvalidMiddleware::Header(realm.to_owned()))?,
             remove_header: auth.remove_header,
             user_header: auth.user_header.as_deref().map(settable_header).transpose()?,
         })

@@ -106,7 +106,11 @@ impl ForwardAuthStep {
             (&X_FORWARDED_PORT, port.to_string()),
             (&X_FORWARDED_URI, request.uri().to_string()),
         ] {
-            headers.extend(HeaderValue::try_from(value).ok().map(|value| (name.clone(), value)));
+            headers.extend(
+                HeaderValue::try_from(value.into_bytes())
+                    .ok()
+                    .map(|value| (name.clone(), value)),
+            );
         }
         question
     }
