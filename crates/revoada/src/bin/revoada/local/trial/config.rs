@@ -193,8 +193,11 @@ pub fn check(folder: &LocalClusterFolder, record: &LocalClusterRecord) -> Result
 /// Returns the fields of the configuration `before` that `after` lacks.
 fn lost_fields(before: &str, after: &str) -> Vec<String> {
     let fields = |yaml| serde_saphyr::from_str::<BTreeMap<String, IgnoredAny>>(yaml).unwrap_or_default();
+    // `genesis` is now written as `cluster_file`.
     let kept = fields(after);
-    let lost = fields(before).into_keys().filter(|field| !kept.contains_key(field));
+    let lost = fields(before)
+        .into_keys()
+        .filter(|field| field != "genesis" && !kept.contains_key(field));
     lost.collect()
 }
 
@@ -311,6 +314,6 @@ mod tests {
     fn fields_that_a_rewrite_of_the_config_would_drop_are_detected() {
         let edited = "name: a\nbackup: { every: 6h, to: /srv }\n";
         assert_eq!(lost_fields(edited, "name: b\nzone: c\n"), ["backup"]);
-        assert_eq!(lost_fields("", "name: b\n"), [""; 0]);
+        assert_eq!(lost_fields("genesis: g\n", "cluster_file: g\n"), [""; 0]);
     }
 }

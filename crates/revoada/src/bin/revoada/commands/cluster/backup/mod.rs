@@ -24,7 +24,9 @@ Examples:
   revoada backup now shop               only the data of the job shop
   revoada backup list
   revoada backup inspect --at 2h
+  revoada backup check
   revoada backup password
+  revoada backup disable
   revoada backup restore --repository s3:https://HOST/BUCKET
   revoada backup --to /srv/backups      only a snapshot, for cron or a timer
   revoada backup --every 6h --keep 20 --to /srv/backups
