@@ -53,9 +53,9 @@ const RULES: &[ForbiddenNamesRule] = &[
         why: "the pure crates have no tasks, clocks, files, sockets, environment, unordered maps or randomness",
     },
     ForbiddenNamesRule {
-        below: &["crates/jobs/liveness/"],
+        below: &["crates/jobs/failover/"],
         // Its tests run on tokio.
-        but: Some("crates/jobs/liveness/src/storage.rs"),
+        but: Some("crates/jobs/failover/src/storage.rs"),
         but_tests: true,
         names: &["tokio", "Instant", "SystemTime", "std::fs", "std::net", "HashMap"],
         why: "the simulation runs the decisions about liveness on virtual time",

@@ -12,7 +12,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use revoada_core::error::ErrorChain;
 use revoada_core::fencing::{BootTime, FenceTiming};
-use revoada_liveness::state_without_runner;
+use revoada_failover::state_without_runner;
 use revoada_net::backoff::Backoff;
 use revoada_net::byte_stream::ByteStream;
 use revoada_scheduler::{

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use revoada_liveness::since_boot_ms;
+use revoada_failover::since_boot_ms;
 
 /// Returns the time on `CLOCK_BOOTTIME`.
 pub(crate) fn boot_time_ms() -> u64 {

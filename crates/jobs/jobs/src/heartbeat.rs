@@ -10,7 +10,7 @@ use futures::StreamExt as _;
 use revoada_agent::{NodeAgent, TaskLease};
 use revoada_attest::NodeId;
 use revoada_core::fencing::FenceTiming;
-use revoada_liveness::{AnsweringLeader, Heartbeat, HeartbeatAnswer, HeartbeatReporter};
+use revoada_failover::{AnsweringLeader, Heartbeat, HeartbeatAnswer, HeartbeatReporter};
 use revoada_net::backoff::Backoff;
 use revoada_rpc::{NodeRpc, RpcLane};
 use revoada_scheduler::DesiredStatus;

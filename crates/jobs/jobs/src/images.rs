@@ -5,7 +5,7 @@ use std::io;
 
 use revoada_attest::NodeId;
 use revoada_core::keyspace::KeyspaceView;
-use revoada_liveness::WorkStorage;
+use revoada_failover::WorkStorage;
 use revoada_scheduler::WorkId;
 use revoada_store::StoreError;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-pub use revoada_liveness::limits::{HEARTBEAT_FULL_BYTES, HEARTBEAT_WAIT_MAX, LIVENESS_POLL_INTERVAL, SILENCE_MIN};
+pub use revoada_failover::limits::{HEARTBEAT_FULL_BYTES, HEARTBEAT_WAIT_MAX, LIVENESS_POLL_INTERVAL, SILENCE_MIN};
 
 /// The wait for the answer to a heartbeat after which a node whose roster has another leader, or none, asks for the leader.
 pub const LEADER_LOOKUP_AFTER: Duration = Duration::from_millis(300);

@@ -20,7 +20,7 @@ use crate::limits::{DISCARDED_BYTES_MAX, REQUEST_BODY_WAIT_MAX, REQUEST_BYTES_MA
 
 /// The paths of the requests.
 pub mod path {
-    /// A [`Heartbeat`](revoada_liveness::Heartbeat), to the leader.
+    /// A [`Heartbeat`](revoada_failover::Heartbeat), to the leader.
     pub const HEARTBEAT: &str = "/heartbeat";
     /// The stream of the sender's assignment, from the leader.
     pub const ASSIGNMENT: &str = "/assignment";

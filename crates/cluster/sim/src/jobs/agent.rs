@@ -10,7 +10,7 @@ use std::time::Duration;
 use openraft_rt::AsyncRuntime;
 use parking_lot::Mutex;
 use revoada_core::timestamp::milliseconds;
-use revoada_liveness::{HeldLease, LeaseDeadlines, StopTerms, TaskEndCause, state_without_runner};
+use revoada_failover::{HeldLease, LeaseDeadlines, StopTerms, TaskEndCause, state_without_runner};
 use revoada_scheduler::limits::TASKS_OUTLIVE_NODE;
 use revoada_scheduler::{
     Allocation, AllocationHealth, AllocationState, ClientStatus, DesiredStatus, MountedVolume, NodeAssignment,

@@ -1,6 +1,6 @@
 //! The leader's loop: it executes commands, runs the scheduler, and commits the changes through Raft.
 //!
-//! Every decision in it is production's, from `revoada_scheduler` and `revoada_liveness`.
+//! Every decision in it is production's, from `revoada_scheduler` and `revoada_failover`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,8 +11,8 @@ use futures::channel::{mpsc, oneshot};
 use openraft_rt::{AsyncRuntime, Instant as _};
 use parking_lot::Mutex;
 use revoada_core::fencing::FenceTiming;
-use revoada_liveness::limits::{LIVENESS_POLL_INTERVAL, SILENCE_MIN};
-use revoada_liveness::{
+use revoada_failover::limits::{LIVENESS_POLL_INTERVAL, SILENCE_MIN};
+use revoada_failover::{
     Heartbeat, HeartbeatAnswer, HeartbeatLeader, HeartbeatSender, LeaseOffer, LoadedWork, MachineAnswer, NodeMonitor,
     TakenWorkStorage, WorkStorage, answer_heartbeat,
 };

@@ -10,8 +10,8 @@ use futures::StreamExt as _;
 use futures::future::{AbortHandle, abortable};
 use openraft_rt::AsyncRuntime;
 use revoada_core::fencing::FenceTiming;
-use revoada_liveness::limits::HEARTBEAT_WAIT_MAX;
-use revoada_liveness::{Heartbeat, HeartbeatAnswer, HeartbeatReporter, LeaseDeadlines, MachineAnswer};
+use revoada_failover::limits::HEARTBEAT_WAIT_MAX;
+use revoada_failover::{Heartbeat, HeartbeatAnswer, HeartbeatReporter, LeaseDeadlines, MachineAnswer};
 use revoada_mesh::runtime::Runtime;
 use revoada_scheduler::{DriverHealth, HostVolume, NodeFingerprint};
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use openraft_rt::{AsyncRuntime, Instant as _};
 use parking_lot::{Mutex, MutexGuard};
 use revoada_core::fencing::BootTime;
-use revoada_liveness::{StopAction, StopSchedule, StopTerms, TaskEndCause, since_boot_ms};
+use revoada_failover::{StopAction, StopSchedule, StopTerms, TaskEndCause, since_boot_ms};
 use revoada_mesh::runtime::Runtime;
 use revoada_scheduler::{Allocation, WorkId};
 use tokio::sync::Notify;

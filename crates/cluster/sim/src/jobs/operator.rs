@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use openraft_rt::AsyncRuntime;
 use revoada_core::go_syntax::SECOND_NS;
-use revoada_liveness::HeartbeatLeader as _;
+use revoada_failover::HeartbeatLeader as _;
 use revoada_scheduler::{
     Allocation, ClientStatus, DEFAULT_NAMESPACE, JobDocument, JobRegistration, NamespacedName, WorkCommand, WorkState,
 };

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use openraft_rt::Instant as _;
 use parking_lot::Mutex;
-use revoada_liveness::HeartbeatLeader as _;
+use revoada_failover::HeartbeatLeader as _;
 use revoada_scheduler::{Allocation, ClientStatus, DesiredStatus, JobRecord, JobType, WorkId, WorkNode, WorkState};
 
 use super::Violation;

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use revoada_liveness::HeldLease;
+use revoada_failover::HeldLease;
 use revoada_scheduler::limits::TASK_EVENTS_KEPT;
 use revoada_scheduler::{
     AllocationHealth, AllocationState, ClientStatus, StringMap, TaskEvent, TaskPhase, TaskSpec, TaskState,

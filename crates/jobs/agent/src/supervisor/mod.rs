@@ -22,7 +22,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use revoada_core::timestamp::milliseconds;
-use revoada_liveness::{StopAction, StopSchedule};
+use revoada_failover::{StopAction, StopSchedule};
 use revoada_net::backoff::Backoff;
 use revoada_net::listener::accept_waiting;
 use revoada_scheduler::limits::{TASK_MESSAGE_BYTES_MAX, TASKS_OUTLIVE_NODE};

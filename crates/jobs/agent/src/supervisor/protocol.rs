@@ -8,8 +8,8 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use revoada_liveness::StopTerms;
-pub(crate) use revoada_liveness::{LeaseDeadlines, TaskEndCause};
+use revoada_failover::StopTerms;
+pub(crate) use revoada_failover::{LeaseDeadlines, TaskEndCause};
 use revoada_scheduler::StringMap;
 use serde::{Deserialize, Serialize};
 

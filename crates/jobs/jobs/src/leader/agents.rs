@@ -11,8 +11,8 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use revoada_attest::NodeId;
 use revoada_core::error::ErrorKind;
+use revoada_failover::{Heartbeat, HeartbeatLeader, HeartbeatSender, LeaseOffer, answer_heartbeat};
 use revoada_jobs_api::{JobsCluster as _, WorkFailure, reader_with_host_options, survey_host_paths};
-use revoada_liveness::{Heartbeat, HeartbeatLeader, HeartbeatSender, LeaseOffer, answer_heartbeat};
 use revoada_net::http_body::read_within;
 use revoada_rpc::{NodeStanding, RequestSource};
 use revoada_scheduler::{

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use revoada_liveness::MachineAnswer;
+use revoada_failover::MachineAnswer;
 use tokio::net::TcpStream;
 
 /// Number of connections that one probe tries.

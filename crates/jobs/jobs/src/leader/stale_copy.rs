@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use revoada_core::error::ErrorChain;
 use revoada_core::keyspace::Revision;
-use revoada_liveness::WorkStorage;
+use revoada_failover::WorkStorage;
 use revoada_scheduler::WorkState;
 use revoada_store::StoreError;
 use revoada_system::task;

@@ -14,8 +14,8 @@ use revoada_attest::NodeId;
 use revoada_core::error::ErrorChain;
 use revoada_core::fencing::FenceTiming;
 use revoada_core::keyspace::Revision;
+use revoada_failover::{HeartbeatTiming, MachineAnswer, NodeMonitor, WorkStorage};
 use revoada_jobs_api::{JobsCluster, JobsMember, JobsUnavailable, NomadApi, RegistryNames, WorkFailure};
-use revoada_liveness::{HeartbeatTiming, MachineAnswer, NodeMonitor, WorkStorage};
 use revoada_node::leadership::LeaderTerm;
 use revoada_rpc::{NodeRpc, RpcLane};
 use revoada_scheduler::{

@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use revoada_agent::AgentRole;
 use revoada_core::resource::{ResourceRef, key};
-use revoada_liveness::MachineAnswer;
+use revoada_failover::MachineAnswer;
 use revoada_scheduler::{
     BindingCommand, JobRecord, JobResource, NamespacedName, VolumeCommand, WorkCommand, WorkId, WorkNode,
     WorkNodeStatus, WorkState,
