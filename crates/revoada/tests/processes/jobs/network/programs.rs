@@ -229,8 +229,8 @@ async fn containers_of_the_newest_release_keep_running_and_reach_new_ones() {
     fresh
         .expect("timeout 5 wget -qO- http://db/cgi-bin/client", "client=")
         .await;
-    let as_fresh = format!("client={}", fresh.address("rv0"));
-    db.expect("timeout 5 wget -qO- http://fresh/cgi-bin/client", &as_fresh)
+    let as_db = format!("client={}", db.address("rv0"));
+    db.expect("timeout 5 wget -qO- http://fresh/cgi-bin/client", &as_db)
         .await;
     assert_eq!(TestContainer::find(&rig, 1, "db").await.pid, db.pid);
 }
