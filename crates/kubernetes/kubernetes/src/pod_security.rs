@@ -156,7 +156,6 @@ fn is_exempted(metadata: &Value, is_needed: bool) -> bool {
 }
 
 /// Reduces one of the [`WORKLOADS`] to its names and the verdict on its Pod.
-#[allow(clippy::needless_pass_by_value, reason = "as a list calls it")]
 fn with_verdict(object: Value) -> Value {
     let pod = match object["kind"].as_str() {
         Some("Pod") => &object,
