@@ -89,6 +89,9 @@ pub struct EngineStatus {
     pub unreachable: BTreeMap<CopyId, String>,
     /// The bytes that it has sent in all resyncs that have ended.
     pub resync_sent_bytes: u64,
+    /// It can follow a record with [`MirrorRecord::promise_ms`]. An engine of 0.8.0 has to be replaced first.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub knows_promises: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

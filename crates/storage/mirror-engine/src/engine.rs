@@ -290,6 +290,7 @@ impl State {
             growth_needs_remount: session.is_some_and(|session| session.growth_needs_remount),
             unreachable,
             resync_sent_bytes: self.resync_sent_bytes,
+            knows_promises: true,
         };
         status.serial += u64::from(status != self.status);
         self.status = status;

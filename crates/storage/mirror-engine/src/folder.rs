@@ -14,6 +14,8 @@ pub(crate) const NOTES: &str = "notes.json";
 pub(crate) const LOG: &str = "engine.log";
 /// The engine's control socket.
 pub(crate) const SOCKET: &str = "socket";
+/// The socket on which the engine pushes the deadlines of the volume's users.
+pub(crate) const DEADLINES: &str = "deadlines";
 /// Locked by the engine, which also tells its process id.
 pub(crate) const ENGINE_LOCK: &str = "engine.lock";
 /// Locked by a helper that mounts, unmounts or resizes.

@@ -17,6 +17,7 @@
 mod buffers;
 mod client;
 mod control;
+mod deadline_feed;
 mod engine;
 mod error;
 mod ext4;
@@ -39,6 +40,7 @@ mod wire;
 
 pub use self::client::{CopyEngine, check_machine};
 pub use self::control::{EngineOrders, EnginePeer, EngineStatus};
+pub use self::deadline_feed::DeadlineFeed;
 pub use self::error::EngineError;
 pub use self::fencing::abort;
 pub use self::folder::image_path;

@@ -31,6 +31,7 @@ fn header(state: CopyState) -> CopyHeader {
         members: members(),
         state,
         token: Some(POSITION),
+        promise_ms: None,
     }
 }
 

@@ -26,6 +26,9 @@ pub struct CopyHeader {
     pub state: CopyState,
     /// The image is exactly the volume at this position. A clean stop stores it, and the next write erases it first.
     pub token: Option<StreamPosition>,
+    /// The longest promise of this copy that may still last. None until the volume uses promises, and never afterwards.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub promise_ms: Option<u64>,
 }
 
 /// The content of an image.

@@ -20,6 +20,7 @@ mod local;
 mod machine;
 mod message;
 pub mod planted;
+mod promise;
 mod record;
 mod recovery;
 mod replica;
@@ -33,9 +34,10 @@ pub use self::ids::{CopyId, ImageId, InvalidId, VolumeId};
 pub use self::local::Output;
 pub use self::machine::{CopyMachine, Input};
 pub use self::message::{Digest, Extent, Hello, ImageWrite, LinkId, Message, RequestId, Welcome};
+pub use self::promise::UserDeadline;
 pub use self::record::{
-    COPIES_MAX, Change, Members, MirrorRecord, Proposal, RecordError, SIZE_BYTES_MAX, SIZE_BYTES_MIN, SIZE_STEP_BYTES,
-    valid_size,
+    COPIES_MAX, Change, Members, MirrorRecord, PROMISE_MS_DEFAULT, Proposal, RecordError, SIZE_BYTES_MAX,
+    SIZE_BYTES_MIN, SIZE_STEP_BYTES, valid_size,
 };
 pub use self::recovery::{AcceptedLoss, NoUsableCopy, RecoveryWait};
 pub use self::report::{CopyReport, CopyRole, ResyncProgress};

@@ -439,6 +439,7 @@ mod tests {
             members,
             state: CopyState::Whole { epoch: 1 },
             token: Some(StreamPosition { epoch: 1, sequence: 9 }),
+            promise_ms: None,
         };
         let mut machine = CopyMachine::new(header, MirrorSettings::default());
         machine.handle(0, Input::WithoutAddress(without_address.iter().copied().collect()));

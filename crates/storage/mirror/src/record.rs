@@ -21,6 +21,8 @@ pub const SIZE_BYTES_MIN: u64 = 16 << 20;
 pub const SIZE_BYTES_MAX: u64 = 8 << 40;
 /// The most copies of a volume, including those that are being replaced.
 pub const COPIES_MAX: usize = 8;
+/// The duration of a promise at the default heartbeat interval.
+pub const PROMISE_MS_DEFAULT: u64 = 1_500;
 
 /// Copies, each with the image that is meant.
 pub type Members = BTreeMap<CopyId, ImageId>;
@@ -57,6 +59,11 @@ pub struct MirrorRecord {
     pub recovering: bool,
     /// An operator has chosen the writer, which may return to its state before an unfinished resync.
     pub loss_accepted: bool,
+    /// The duration of a promise, from which all other times of the promises derive. It is never unset again.
+    ///
+    /// A volume without it runs the protocol of 0.8.0: the old wire version and header, without promises and stamps.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub promise_ms: Option<u64>,
 }
 
 /// A change that a writer asks the leader to commit.
@@ -189,8 +196,8 @@ impl MirrorRecord {
 
     /// Makes a copy the writer, in a new epoch. Nothing changes if it is the writer already.
     ///
-    /// Call it after the lease of the former writer has ended. Durability does not depend on that, but the former
-    /// writer's program could read stale data.
+    /// With promises, any time is right: the new writer waits for the end of its own. Without them, call it after the
+    /// lease of the former writer has ended. Durability does not depend on that, but its program could read stale data.
     ///
     /// # Errors
     /// The copy is not in sync, or the volume is recovering.
@@ -227,6 +234,16 @@ impl MirrorRecord {
     pub fn set_min_copies(&mut self, min_copies: u32) {
         self.version += u64::from(min_copies != self.min_copies);
         self.min_copies = min_copies;
+    }
+
+    /// Switches the volume to promises and stamps, or changes the duration of a promise from the next epoch on.
+    ///
+    /// No engine of 0.8.0 can take part afterwards. The switch starts a new epoch if the volume has had one, so call it
+    /// only while the volume is unmounted, or after the lease of a lost writer has ended.
+    pub fn use_promises(&mut self, promise_ms: u64) {
+        self.epoch += u64::from(self.promise_ms.is_none() && self.epoch > 0);
+        self.version += u64::from(self.promise_ms != Some(promise_ms));
+        self.promise_ms = Some(promise_ms);
     }
 
     /// Applies the proposal of a writer.

@@ -127,6 +127,8 @@ impl MirrorRecord {
         let known = own.map(|report| report.header.epoch.max(report.record_epoch));
         self.epoch = known.fold(self.epoch, u64::max) + 1;
         self.version += 1;
+        let promised = self.headers_in(reports).into_iter().map(|header| header.promise_ms);
+        self.promise_ms = self.promise_ms.or(promised.max().flatten());
         self.recovering = false;
         self.copies.insert(header.copy);
         self.in_sync = Members::from([(header.copy, header.image)]);

@@ -1,6 +1,6 @@
 //! The state of a copy, as its node reports it to the leader.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -27,6 +27,16 @@ pub struct CopyReport {
     pub differing_bytes: BTreeMap<CopyId, u64>,
     /// The last failure of this copy, as a sentence for people. It is cleared when the copy works again.
     pub problem: Option<String>,
+    /// The writer's questions still arrive at this copy: the last one less than half a promise ago.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub hears_writer: bool,
+    /// On the writer: the copies that its proposal drops only because they have fallen silent. The leader delays such a
+    /// drop, because the fault may be the writer's own.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub lapsing: BTreeSet<CopyId>,
+    /// A request has waited 30 s for this copy's disk, and none has completed meanwhile.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_disk_stalled: bool,
 }
 
 impl CopyReport {

@@ -52,6 +52,7 @@ fn report(copy: CopyId, epoch: u64, writer: CopyId, named: &[CopyId]) -> CopyRep
         members: members(named),
         state: CopyState::Whole { epoch },
         token: None,
+        promise_ms: None,
     })
 }
 
