@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::Write as _;
+use std::io::{self, Write as _};
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::Path;
 use std::thread;
@@ -15,8 +15,9 @@ use revoada_net::random::insecure_random_u64;
 use revoada_system::process_stat::ProcessStat;
 use rustix::process::Signal;
 
-use crate::cluster::{Cluster, Disks};
+use crate::cluster::{Cluster, Disks, Protocol};
 use crate::databases::Postgres;
+use crate::deadlines::DeadlineWatch;
 use crate::tools::{self, commit, random_bytes};
 
 const VOLUME_MIB: u64 = 1_536;
@@ -38,11 +39,18 @@ impl Samples {
 }
 
 pub fn run(folder: &Path, rounds: usize, seconds: u64) -> Result<()> {
-    let mut cluster = Cluster::start(folder, 2, VOLUME_MIB, Disks::Plain)?;
+    let mut cluster = Cluster::start(folder, 2, VOLUME_MIB, Disks::Plain, Protocol::WithPromises)?;
+    let first = Cluster::start(&folder.join("first"), 2, VOLUME_MIB, Disks::Plain, Protocol::First)?;
+    let without_promises = first.mount(0)?;
     let (plain, mirrored, mut samples) = (folder.join("plain"), cluster.mount(0)?, Samples::default());
     fs::create_dir(&plain)?;
     cluster.wait_for_members(&[0, 1])?;
-    let mut sides = [("plain", &plain), ("mirrored", &mirrored)];
+    let deadlines = DeadlineWatch::start(&cluster.machines[0].folder)?;
+    let mut sides = [
+        ("plain", &plain),
+        ("mirrored", &mirrored),
+        ("first-protocol", &without_promises),
+    ];
     let mut servers = BTreeMap::new();
     for (side, data) in sides {
         Postgres::create(data)?;
@@ -57,28 +65,68 @@ pub fn run(folder: &Path, rounds: usize, seconds: u64) -> Result<()> {
     }
     for _ in 0..rounds {
         cluster.wait_for_members(&[0, 1])?;
+        first.wait_for_members(&[0, 1])?;
         for (side, _) in sides {
             samples.add(format!("{side}-pgbench-per-s"), pgbench(&servers[side], seconds)?);
         }
         for (side, data) in sides {
-            samples.add(format!("{side}-writes-mib-per-s"), write_sequentially(data)?);
+            samples.add(format!("{side}-writes-mib-per-s"), write_sequentially(data, FILE_MIB)?);
         }
         for (side, data) in sides {
-            samples.add(format!("{side}-reads-per-s"), read_randomly(data, seconds)?);
+            samples.add(
+                format!("{side}-reads-per-s"),
+                access_randomly(data, seconds, File::read_exact_at)?,
+            );
         }
         sides.reverse();
     }
     servers.into_values().try_for_each(Postgres::kill)?;
+    first.unmount(0)?;
     rustix::fs::syncfs(File::open(&mirrored)?)?;
+    let left_ms = deadlines.seen().least_left_ms.context("no deadline was renewed")?;
+    samples.add("promise-left-s", Duration::from_millis(left_ms).as_secs_f64());
     measure_idling(&cluster, &mut samples)?;
     measure_absence(&cluster, &mirrored, &mut samples)?;
 
-    cluster.cut_power(0)?;
-    let began = Instant::now();
+    let began = silence_writer(&mut cluster)?;
     commit(&cluster.mount(1)?.join("elsewhere"), b"committed")?;
     samples.add("takeover-s", began.elapsed().as_secs_f64());
+    cluster.cut_power(0)?;
     println!("{}", serde_json::to_string(&samples.0)?);
     Ok(())
+}
+
+/// Measures a full volume with three copies, with stamps and with the protocol of 0.8.0.
+pub fn run_stamps(folder: &Path, size_mib: u64, seconds: u64) -> Result<()> {
+    let (mut samples, all, file_mib) = (Samples::default(), [0, 1, 2], size_mib * 9 / 10);
+    for (side, protocol) in [
+        ("mirrored", Protocol::WithPromises),
+        ("first-protocol", Protocol::First),
+    ] {
+        let mut cluster = Cluster::start(&folder.join(side), 3, size_mib, Disks::Plain, protocol)?;
+        let data = cluster.mount(0)?;
+        cluster.wait_for_members(&all)?;
+        write_sequentially(&data, file_mib)?;
+        cluster.wait_for_members(&all)?;
+        let rate = access_randomly(&data, seconds, |file, block, offset| file.write_all_at(block, offset))?;
+        samples.add(format!("{side}-random-writes-per-s"), rate);
+        cluster.wait_for_members(&all)?;
+        let began = silence_writer(&mut cluster)?;
+        cluster.mount(1)?;
+        cluster.wait_for_members(&[1, 2])?;
+        samples.add(format!("{side}-resync-s"), began.elapsed().as_secs_f64());
+        all.into_iter().try_for_each(|machine| cluster.cut_power(machine))?;
+        fs::remove_dir_all(folder.join(side))?;
+    }
+    println!("{}", serde_json::to_string(&samples.0)?);
+    Ok(())
+}
+
+/// Freezes the first machine, which to the others is one that has died. Returns the time of that.
+fn silence_writer(cluster: &mut Cluster) -> Result<Instant> {
+    cluster.stop_node(0);
+    cluster.signal_engine(0, Signal::STOP)?;
+    Ok(Instant::now())
 }
 
 fn pgbench(server: &Postgres, seconds: u64) -> Result<f64> {
@@ -94,30 +142,31 @@ fn pgbench(server: &Postgres, seconds: u64) -> Result<f64> {
 }
 
 /// Writes a new file and syncs it.
-fn write_sequentially(data: &Path) -> Result<f64> {
+fn write_sequentially(data: &Path, size_mib: u64) -> Result<f64> {
     let (path, chunk) = (data.join("large"), random_bytes(1 << 20)?);
     commit(&path, b"")?;
     let (mut file, began) = (File::create(path)?, Instant::now());
-    (0..FILE_MIB).try_for_each(|_| file.write_all(&chunk))?;
+    (0..size_mib).try_for_each(|_| file.write_all(&chunk))?;
     file.sync_all()?;
-    Ok(FILE_MIB as f64 / began.elapsed().as_secs_f64())
+    Ok(size_mib as f64 / began.elapsed().as_secs_f64())
 }
 
-/// Reads single blocks of that file past the page cache, one at a time.
-fn read_randomly(data: &Path, seconds: u64) -> Result<f64> {
+/// Reads or writes single blocks of that file past the page cache, one at a time.
+fn access_randomly(data: &Path, seconds: u64, access: fn(&File, &mut [u8], u64) -> io::Result<()>) -> Result<f64> {
     let file = File::options()
         .read(true)
+        .write(true)
         .custom_flags(libc::O_DIRECT)
         .open(data.join("large"))?;
     let mut memory = vec![0; 2 * BLOCK_BYTES];
     let start = memory.as_ptr().addr().wrapping_neg() % BLOCK_BYTES;
-    let (began, mut reads) = (Instant::now(), 0_u32);
+    let (size_bytes, began, mut count) = (file.metadata()?.len(), Instant::now(), 0_u32);
     while began.elapsed().as_secs() < seconds {
-        let offset = insecure_random_u64() % (FILE_MIB << 20) / BLOCK_BYTES as u64 * BLOCK_BYTES as u64;
-        file.read_exact_at(&mut memory[start..][..BLOCK_BYTES], offset)?;
-        reads += 1;
+        let offset = insecure_random_u64() % size_bytes / BLOCK_BYTES as u64 * BLOCK_BYTES as u64;
+        access(&file, &mut memory[start..][..BLOCK_BYTES], offset)?;
+        count += 1;
     }
-    Ok(f64::from(reads) / began.elapsed().as_secs_f64())
+    Ok(f64::from(count) / began.elapsed().as_secs_f64())
 }
 
 /// Measures the larger of both engines, after all that load.

@@ -4,15 +4,17 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
-use std::process::Child;
+use std::process::{Child, Command};
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow};
 use parking_lot::Mutex;
-use revoada_mirror::{CopyId, MirrorRecord, VolumeId};
-use revoada_mirror_engine::{CopyEngine, EngineOrders, EnginePeer, EngineStatus, image_path, stop_blocking};
+use revoada_mirror::{CopyId, MirrorRecord, PROMISE_MS_DEFAULT, VolumeId};
+use revoada_mirror_engine::{
+    CopyEngine, EngineOrders, EnginePeer, EngineStatus, image_path, read_header, stop_blocking,
+};
 use ring::signature::{Ed25519KeyPair, KeyPair as _};
 use rustix::process::{Flock, FlockType, Pid, Signal};
 use tokio::runtime::{Builder, Runtime};
@@ -31,6 +33,13 @@ pub struct Committed {
 pub enum Disks {
     Plain,
     Volatile { size_mib: u64 },
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Protocol {
+    /// The protocol of 0.8.0.
+    First,
+    WithPromises,
 }
 
 pub struct Machine {
@@ -58,8 +67,11 @@ fn runtime() -> Result<Runtime> {
 
 impl Cluster {
     /// Starts machines with blank copies, of which the first is the writer.
-    pub fn start(folder: &Path, count: u64, size_mib: u64, disks: Disks) -> Result<Self> {
+    pub fn start(folder: &Path, count: u64, size_mib: u64, disks: Disks, protocol: Protocol) -> Result<Self> {
         let mut record = MirrorRecord::new(VolumeId(1), size_mib << 20, 1);
+        if protocol == Protocol::WithPromises {
+            record.use_promises(PROMISE_MS_DEFAULT);
+        }
         let (mut machines, mut peers) = (Vec::new(), BTreeMap::new());
         for copy in (0..count).map(CopyId) {
             let key =
@@ -146,6 +158,30 @@ impl Cluster {
         Ok(self.runtime.block_on(self.machines[machine].engine.unmount())?)
     }
 
+    /// Stops a writer cleanly with all copies in sync, and compares them byte for byte.
+    pub fn stop_identical(&self, writer: usize) -> Result<()> {
+        loop {
+            self.wait_for_members(&Vec::from_iter(0..self.machines.len()))?;
+            self.unmount(writer)?;
+            if self.compare_sealed()? {
+                return self.wait_for("the record of the clean stop", || self.record().clean);
+            }
+            self.mount(writer)?;
+        }
+    }
+
+    /// Fails if the copies have stored the same token, but differ. Returns false if they have not.
+    pub fn compare_sealed(&self) -> Result<bool> {
+        let token = |machine: usize| read_header(&self.machines[machine].folder).map(|header| header?.token);
+        for other in 1..self.machines.len() {
+            if token(0)?.is_none() || token(0)? != token(other)? {
+                return Ok(false);
+            }
+            tools::run(Command::new("cmp").args([self.image(0), self.image(other)])).context("the images differ")?;
+        }
+        Ok(true)
+    }
+
     /// Stops the node and the engine of a machine cleanly.
     pub fn shut_down(&mut self, machine: usize) -> Result<()> {
         self.unmount(machine)?;
@@ -165,6 +201,14 @@ impl Cluster {
 
     pub fn signal_engine(&self, machine: usize, signal: Signal) -> Result<()> {
         Ok(rustix::process::kill_process(self.engine_pid(machine)?, signal)?)
+    }
+
+    pub fn signal_disk(&self, machine: usize, signal: Signal) -> Result<()> {
+        let process = self.machines[machine]
+            .disk_process
+            .as_ref()
+            .context("the disk is plain")?;
+        Ok(rustix::process::kill_process(Pid::from_child(process), signal)?)
     }
 
     /// Makes the volatile disk of a machine lose its unflushed writes, and fail from then on.

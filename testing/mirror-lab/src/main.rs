@@ -1,4 +1,4 @@
-//! Runs real engines of mirrored volumes without a cluster: a variable stands in for Raft, and nothing waits for leases.
+//! Runs real engines of mirrored volumes without a cluster: a variable stands in for Raft, and no guard freezes anything.
 //!
 //! Every experiment needs root, and runs in namespaces of its own, with a time limit. When it ends, the kernel kills its
 //! engines. That aborts their FUSE connections, so no mount or loop device is left.
@@ -6,6 +6,7 @@
 mod bench;
 mod cluster;
 mod databases;
+mod deadlines;
 mod power_loss;
 mod scenarios;
 mod tools;
@@ -61,6 +62,15 @@ enum LabCommand {
         #[arg(long, default_value_t = 3)]
         seconds: u64,
     },
+    /// Measures the resync of a full volume with three copies and its random writes, with and without stamps, and prints
+    /// JSON. It needs three times the size on the disk.
+    BenchStamps {
+        #[arg(long, default_value_t = 8_192)]
+        size_mib: u64,
+        /// The length of the random writes.
+        #[arg(long, default_value_t = 10)]
+        seconds: u64,
+    },
     /// Mounts a disk that loses unflushed writes, and prints the id of its process.
     ///
     /// `kill -9` of that process is a power loss. Then unmount the folder with `umount -l`. The image is created if it
@@ -114,6 +124,7 @@ fn run(arguments: Arguments, words: &[OsString]) -> Result<()> {
         LabCommand::Test { scenario } => scenario.run(folder),
         LabCommand::PowerLoss { cuts, ignore_flushes } => power_loss::run(folder, cuts, ignore_flushes),
         LabCommand::Bench { rounds, seconds } => bench::run(folder, rounds, seconds),
+        LabCommand::BenchStamps { size_mib, seconds } => bench::run_stamps(folder, size_mib, seconds),
         LabCommand::VolatileDisk { .. } | LabCommand::ServeDisk { .. } => Ok(()),
     }
 }

@@ -1,7 +1,8 @@
 //! Power losses under PostgreSQL and SQLite, which write to one volume at the same time.
 //!
 //! After each cut, every copy that the record lists as in sync is checked on its own, as a plain image. Then the service
-//! moves to the other copy if it may, and the next round continues with the same databases.
+//! moves to the other copy if it may, and the next round continues with the same databases. After each
+//! resync, a clean stop lets the copies be compared byte for byte. It also stamps every chunk for the next cut.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,7 +14,7 @@ use anyhow::{Context as _, Result, ensure};
 use revoada_mirror::CopyState;
 use revoada_net::random::insecure_random_u64;
 
-use crate::cluster::{Cluster, Disks};
+use crate::cluster::{Cluster, Disks, Protocol};
 use crate::databases::{Inserter, Ledger, Postgres, sqlite};
 use crate::tools;
 
@@ -46,7 +47,13 @@ struct Experiment {
 pub fn run(folder: &Path, cuts: usize, ignore_flushes: bool) -> Result<()> {
     let mut experiment = Experiment {
         folder: folder.to_owned(),
-        cluster: Cluster::start(folder, 2, VOLUME_MIB, Disks::Volatile { size_mib: DISK_MIB })?,
+        cluster: Cluster::start(
+            folder,
+            2,
+            VOLUME_MIB,
+            Disks::Volatile { size_mib: DISK_MIB },
+            Protocol::WithPromises,
+        )?,
         writer: 0,
         of_postgres: Ledger::default(),
         of_sqlite: Ledger::default(),
@@ -87,6 +94,11 @@ impl Experiment {
         self.check_rows(&postgres, &data)
             .context("the service, after the last cut")?;
         self.cluster.wait_for_members(&[0, 1])?;
+        postgres.kill()?;
+        self.cluster.stop_identical(self.writer)?;
+
+        let postgres = self.start_postgres(&self.cluster.mount(self.writer)?)?;
+        self.cluster.wait_for_members(&[0, 1])?;
         if ignore_flushes {
             // ext4 then reports success without a flush, exactly as it would on an engine that ignores them.
             tools::run(
@@ -107,6 +119,7 @@ impl Experiment {
         self.cluster.unmount(self.writer)?;
 
         (0..2).try_for_each(|machine| self.cluster.power_on(machine))?;
+        self.cluster.compare_sealed()?;
         let members = self.cluster.members();
         for member in &members {
             self.check_image(*member)

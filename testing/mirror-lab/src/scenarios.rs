@@ -7,11 +7,12 @@ use std::path::Path;
 use std::thread;
 
 use anyhow::{Result, ensure};
-use revoada_mirror::{CopyReport, CopyRole, CopyState};
+use revoada_mirror::{CopyReport, CopyRole, CopyState, PROMISE_MS_DEFAULT};
 use revoada_mirror_engine::{abort, read_header};
 use rustix::process::Signal;
 
-use crate::cluster::{Cluster, Disks};
+use crate::cluster::{Cluster, Disks, Protocol};
+use crate::deadlines::{DeadlineWatch, now_ms};
 use crate::tools::{self, commit, random_bytes};
 
 const SIZE_MIB: u64 = 32;
@@ -37,16 +38,26 @@ pub enum Scenario {
     Shutdown,
     /// The weekly comparison with a damaged copy.
     Comparison,
+    /// The deadlines of users while a copy hangs, and during a takeover.
+    Promises,
+    /// The upgrade of a volume of 0.8.0, and a resync that skips what is stamped.
+    Stamps,
+    /// A writer's disk that neither answers nor fails.
+    HungDisk,
 }
 
 impl Scenario {
     pub fn run(self, folder: &Path) -> Result<()> {
-        let disks = if matches!(self, Self::Disks) {
+        let disks = if matches!(self, Self::Disks | Self::HungDisk) {
             SMALL_DISKS
         } else {
             Disks::Plain
         };
-        let mut cluster = Cluster::start(folder, 2, SIZE_MIB, disks)?;
+        let protocol = match self {
+            Self::Stamps => Protocol::First,
+            _ => Protocol::WithPromises,
+        };
+        let mut cluster = Cluster::start(folder, 2, SIZE_MIB, disks, protocol)?;
         let data = cluster.mount(0)?;
         commit(&data.join("first"), b"first")?;
         cluster.wait_for_members(&[0, 1])?;
@@ -60,6 +71,9 @@ impl Scenario {
             Self::AcceptedLoss => accepted_loss(&mut cluster, &data),
             Self::Shutdown => shutdown(&cluster, &data),
             Self::Comparison => comparison(&mut cluster),
+            Self::Promises => promises(&mut cluster),
+            Self::Stamps => stamps(&mut cluster, &data),
+            Self::HungDisk => hung_disk(&cluster, &data),
         }
     }
 }
@@ -71,20 +85,7 @@ fn expect_file(data: &Path, name: &str, bytes: &[u8]) -> Result<()> {
 
 /// Stops a writer cleanly with both copies in sync, and checks that they are the same clean file system.
 fn expect_identical(cluster: &Cluster, writer: usize) -> Result<()> {
-    loop {
-        cluster.wait_for_members(&[0, 1])?;
-        cluster.unmount(writer)?;
-        let token = |machine: usize| read_header(&cluster.machines[machine].folder).map(|header| header?.token);
-        if token(0)?.is_some() && token(0)? == token(1)? {
-            break;
-        }
-        cluster.mount(writer)?;
-    }
-    cluster.wait_for("the record of the clean stop", || cluster.record().clean)?;
-    ensure!(
-        fs::read(cluster.image(0))? == fs::read(cluster.image(1))?,
-        "the images differ"
-    );
+    cluster.stop_identical(writer)?;
     tools::check_file_system(&cluster.image(0))
 }
 
@@ -320,8 +321,8 @@ fn shutdown(cluster: &Cluster, data: &Path) -> Result<()> {
 
 fn comparison(cluster: &mut Cluster) -> Result<()> {
     let other = cluster.machines[1].copy;
+    expect_identical(cluster, 0)?;
     loop {
-        expect_identical(cluster, 0)?;
         cluster.shut_down(0)?;
         let image = File::options().write(true).open(cluster.image(1))?;
         image.write_all_at(b"rot", (SIZE_MIB << 20) - 3)?;
@@ -330,13 +331,104 @@ fn comparison(cluster: &mut Cluster) -> Result<()> {
         fs::write(cluster.machines[0].folder.join("notes.json"), long_ago)?;
         cluster.power_on(0)?;
         cluster.mount(0)?;
+        let opened = cluster.record();
         let is_shown = || cluster.status(0).report.differing_bytes.get(&other) == Some(&(1 << 20));
-        // A copy that was dropped is repaired by its resync.
-        cluster.wait_for("the difference", || {
-            is_shown() || cluster.status(0).resync_sent_bytes > 0
-        })?;
+        // The drop of a copy ends its comparison.
+        let was_dropped = || opened.in_sync.len() < 2 || cluster.record().version > opened.version;
+        cluster.wait_for("the difference", || is_shown() || was_dropped())?;
         if is_shown() {
-            return Ok(());
+            break;
         }
+        cluster.wait_for_members(&[0, 1])?;
     }
+    // Although a clean stop stamps everything, the next resync reads that chunk.
+    cluster.unmount(0)?;
+    cluster.cut_power(1)?;
+    cluster.mount(0)?;
+    cluster.wait_for_members(&[0])?;
+    cluster.power_on(1)?;
+    expect_identical(cluster, 0)
+}
+
+fn promises(cluster: &mut Cluster) -> Result<()> {
+    let old = DeadlineWatch::start(&cluster.machines[0].folder)?;
+    // Without its node, the writer cannot drop the other copy.
+    while {
+        cluster.wait_for_members(&[0, 1])?;
+        cluster.stop_node(0);
+        cluster.members() != [0, 1]
+    } {
+        cluster.power_on(0)?;
+    }
+    cluster.wait_for("questions", || {
+        cluster.status(1).report.hears_writer && old.lets_users_run()
+    })?;
+    cluster.signal_engine(1, Signal::STOP)?;
+    cluster.wait_for("the end of the promise", || {
+        now_ms() > old.seen().until_ms + PROMISE_MS_DEFAULT
+    })?;
+    cluster.signal_engine(1, Signal::CONT)?;
+    cluster.wait_for("a new promise", || old.lets_users_run())?;
+
+    cluster.signal_engine(0, Signal::STOP)?;
+    cluster.mount(1)?;
+    let opened_ms = now_ms();
+    cluster.signal_engine(0, Signal::CONT)?;
+    cluster.wait_for("the end of the old epoch", || old.seen().epoch.is_none())?;
+    ensure!(
+        old.seen().until_ms < opened_ms,
+        "the old users could run beside the new ones"
+    );
+    let new = DeadlineWatch::start(&cluster.machines[1].folder)?;
+    cluster.wait_for("a deadline of the new writer", || new.lets_users_run())?;
+    cluster.cut_power(1)?;
+    cluster.wait_for("the end of the feed", || new.seen().has_engine_gone)
+}
+
+fn stamps(cluster: &mut Cluster, data: &Path) -> Result<()> {
+    let folder = cluster.machines[1].folder.clone();
+    let has_format = |format: &[u8]| fs::read(folder.join("header")).is_ok_and(|header| header.starts_with(format));
+    let bytes = random_bytes(20 << 20)?;
+    commit(&data.join("large"), &bytes)?;
+    expect_identical(cluster, 0)?;
+    ensure!(
+        has_format(b"revoada-mirror-1 ") && !folder.join("stamps").exists(),
+        "0.8.0 could not use the copy"
+    );
+    cluster.commit(|committed| committed.record.use_promises(PROMISE_MS_DEFAULT));
+    cluster.mount(0)?;
+    expect_identical(cluster, 0)?;
+    ensure!(has_format(b"revoada-mirror-2 "), "0.8.0 could write beneath the stamps");
+
+    while {
+        cluster.mount(0)?;
+        commit(&data.join("small"), b"small")?;
+        cluster.wait_for_members(&[0, 1])?;
+        cluster.cut_power(0)?;
+        cluster.members() != [0, 1]
+    } {
+        cluster.power_on(0)?;
+    }
+    let data = cluster.mount(1)?;
+    cluster.power_on(0)?;
+    cluster.wait_for_members(&[0, 1])?;
+    let counters = fs::read_to_string(format!("/proc/{}/io", cluster.engine_pid(0)?.as_raw_pid()))?;
+    let read = counters.lines().find_map(|line| line.strip_prefix("rchar: "));
+    let read_mib = read.unwrap_or_default().parse::<u64>()? >> 20;
+    ensure!(read_mib < 16, "the resync has read {read_mib} MiB");
+    expect_file(&data, "large", &bytes)?;
+    expect_identical(cluster, 1)
+}
+
+fn hung_disk(cluster: &Cluster, data: &Path) -> Result<()> {
+    let (watch, path) = (DeadlineWatch::start(&cluster.machines[0].folder)?, data.join("late"));
+    cluster.signal_disk(0, Signal::STOP)?;
+    let waiting = thread::spawn(move || commit(&path, b"late"));
+    let is_stalled = || cluster.status(0).report.is_disk_stalled;
+    let noticed = cluster.wait_for("the stall, with promises", || is_stalled() && watch.lets_users_run());
+    cluster.signal_disk(0, Signal::CONT)?;
+    noticed?;
+    waiting.join().expect("it does not panic")?;
+    cluster.wait_for("the end of the stall", || !is_stalled())?;
+    expect_identical(cluster, 0)
 }

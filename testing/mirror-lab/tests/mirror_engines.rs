@@ -56,6 +56,22 @@ fn the_weekly_comparison_shows_a_damaged_copy() {
 }
 
 #[test]
+fn the_deadline_of_the_old_users_has_passed_when_a_new_writer_opens() {
+    passes(&["test", "promises"]);
+}
+
+#[test]
+fn a_volume_of_the_first_format_gets_stamps_that_shorten_its_resync() {
+    passes(&["test", "stamps"]);
+}
+
+#[test]
+#[ignore = "long: cargo xtask test --long"]
+fn an_engine_reports_a_hung_disk_and_keeps_its_promises() {
+    passes(&["test", "hung-disk"]);
+}
+
+#[test]
 #[ignore = "long: cargo xtask test --long"]
 fn an_engine_serves_after_sigterm_until_its_volume_is_unmounted() {
     passes(&["test", "shutdown"]);

@@ -1,11 +1,12 @@
 //! The faults, and an operator who keeps a copy on each machine and a writer on one.
 
-use revoada_mirror::{DiskFault, Input};
+use revoada_mirror::{DiskFault, Input, MirrorRecord};
 
 use crate::disk::BLOCK_BYTES;
+use crate::guards::Guard;
 use crate::oracle::BLOCKS_MAX;
 use crate::request::Request;
-use crate::world::{Event, MACHINES, World};
+use crate::world::{Event, MACHINES, PROMISE_MS, World};
 
 /// The longest fault.
 pub const FAULT_MS_MAX: u64 = 2_000;
@@ -35,7 +36,7 @@ impl World {
             self.machines[any].disk.header.copy,
             self.machines[other].disk.header.copy,
         );
-        let kind = match self.chance.below(24) {
+        let kind = match self.chance.below(28) {
             0..3 => {
                 self.end_process(any, true);
                 "power-loss"
@@ -88,7 +89,8 @@ impl World {
             }
             17 | 18 => {
                 self.machines[writer].unmounted_until_ms = self.now_ms + 200;
-                self.handle(writer, Input::Close);
+                let has_users = self.chance.one_in(4);
+                self.close_volume(writer, has_users);
                 "clean-stop"
             }
             19 => {
@@ -118,6 +120,22 @@ impl World {
                     .push_back((any, Request::MinCopies(1 + u32::from(self.chance.one_in(3)))));
                 "min-copies"
             }
+            23 => {
+                let promise_ms = PROMISE_MS * (1 + self.chance.below(3));
+                self.requests.push_back((any, Request::UsePromises(promise_ms)));
+                "promise-duration"
+            }
+            24 => {
+                for inbox in self.inboxes.values_mut().filter(|_| self.chance.one_in(3)) {
+                    inbox.stalled_until_ms = self.now_ms + (until_ms - self.now_ms) / 4;
+                }
+                "stalled-connections"
+            }
+            25 | 26 => {
+                self.cut_off(writer, until_ms);
+                self.requests.push_back((any, Request::Promote(copy)));
+                "writer-cut-off"
+            }
             _ if self.empties_disks && any != writer && self.record.writer.is_some() && !self.record.recovering => {
                 self.end_process(any, true);
                 self.install_disk(any, Some(copy));
@@ -131,6 +149,30 @@ impl World {
         self.note(kind, format_args!("machines {any} and {other}, until {until_ms}"));
     }
 
+    /// Cuts a machine off from the leader and from all others.
+    pub(crate) fn cut_off(&mut self, index: usize, until_ms: u64) {
+        self.machines[index].isolated_until_ms = until_ms;
+        self.machines[index].deaf_until_ms = [until_ms; MACHINES];
+        for machine in &mut self.machines {
+            machine.deaf_until_ms[index] = until_ms;
+        }
+    }
+
+    /// Now and then makes a copy the writer at the moment when it becomes a member, before the old writer learns of either.
+    pub(crate) fn ambush(&mut self, next: &MirrorRecord) {
+        let added = next.in_sync.keys().find(|copy| !self.record.in_sync.contains_key(copy));
+        let is_writer = |index: &usize| Some(self.machines[*index].disk.header.copy) == next.writer;
+        if let Some((copy, writer)) = added.zip((0..MACHINES).find(is_writer))
+            && self.now_ms < self.faults_until_ms
+            && self.chance.one_in(12)
+        {
+            self.cut_off(writer, self.now_ms + FAULT_MS_MAX / 4);
+            self.requests
+                .push_back(((writer + 1) % MACHINES, Request::Promote(*copy)));
+            self.note("takeover-by-a-new-member", format_args!("{copy:?}"));
+        }
+    }
+
     /// Ends the process of a machine, and starts another later.
     pub(crate) fn end_process(&mut self, index: usize, loses_power: bool) {
         let machine = &mut self.machines[index];
@@ -139,9 +181,11 @@ impl World {
         machine.starts += 1;
         if loses_power {
             machine.disk.lose_power(&mut self.chance);
-            machine.has_power = false;
+            (machine.has_power, machine.guard) = (false, Guard::default());
         }
+        self.push_deadline(index);
         self.expect(interrupted);
+        self.check_stamps(index);
         self.check();
         let ends: Vec<_> = self
             .inboxes

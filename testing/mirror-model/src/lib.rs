@@ -11,18 +11,24 @@
 //! | failing or full disk | tasks fail after a random part of their effect |
 //! | pause, partition | a writer continues later, long after it was replaced |
 //! | isolated node | proposals and records are lost |
+//! | stalled connection | promises arrive without the stream, or the stream without promises |
+//! | clocks and guards | rates are off by 1/12 in either direction, and a guard acts late |
 //! | operator | moves, grows and compares the volume, and replaces copies and disks |
 //!
-//! The oracle checks after every step that each member of the committed `in_sync` durably holds every flushed write. In
-//! the end all faults stop, and all copies have to become members and identical.
+//! The oracles check after every step that each member of the committed `in_sync` durably holds every flushed write, that
+//! no user of an earlier epoch runs, and that equal stamps mean equal chunks. In the end all faults stop, the user has to
+//! run, and all copies have to become members and identical.
 
 mod chance;
 mod disk;
 mod faults;
+mod guards;
 mod log;
 mod network;
 mod oracle;
 mod request;
+#[cfg(test)]
+mod timelines;
 mod world;
 
 pub use self::log::run;

@@ -149,6 +149,9 @@ impl ModelLog {
                 .machines
                 .iter_mut()
                 .for_each(|machine| machine.was_placed = true);
+            for machine in &mut self.world.machines {
+                machine.may_have_lost_users = true;
+            }
             self.requests.clear();
             self.world.count("accepted-loss");
         } else {

@@ -13,6 +13,7 @@ pub type End = (usize, u64, LinkId);
 pub struct Inbox {
     other: Option<End>,
     messages: VecDeque<Option<Message>>,
+    pub stalled_until_ms: u64,
 }
 
 pub type Inboxes = BTreeMap<End, Inbox>;
@@ -23,8 +24,11 @@ impl World {
             let machine = &mut self.machines[to];
             Some((to, machine.starts, machine.process.as_mut()?.copy.accept_link()))
         });
+        let is_slow = self.now_ms < self.faults_until_ms && self.chance.one_in(10);
+        let stalled_until_ms = self.now_ms + if is_slow { self.chance.below(400) } else { 0 };
         let inbox = |other| Inbox {
             other,
+            stalled_until_ms,
             messages: VecDeque::new(),
         };
         self.inboxes.insert(from, inbox(accepted));
@@ -77,7 +81,7 @@ impl World {
         let cut_until_ms = inbox
             .other
             .map_or(0, |(from, ..)| self.machines[to].deaf_until_ms[from]);
-        let until_ms = cut_until_ms.max(self.machines[to].paused_until_ms);
+        let until_ms = (cut_until_ms.max(inbox.stalled_until_ms)).max(self.machines[to].paused_until_ms);
         if until_ms > self.now_ms {
             return self.schedule(until_ms - self.now_ms, Event::Arrive(end));
         }

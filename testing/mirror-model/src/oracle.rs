@@ -1,26 +1,31 @@
-//! The invariant: every member of the committed `in_sync` durably holds every write that an acknowledged flush covers.
+//! The invariants of the disks. Every member of the committed `in_sync` durably holds every write that an acknowledged
+//! flush covers. Two chunks at the same offset with the same stamp are identical, also after any power loss.
 //!
-//! A stamp has the epoch of its write in its upper half and a counter in its lower, so later writes have higher stamps.
+//! A tag has the epoch of its write in its upper half and a counter in its lower, so later writes have higher tags.
+
+use std::collections::BTreeMap;
 
 use revoada_mirror::{CopyId, MirrorRecord};
 
-use crate::disk::{BLOCK_BYTES, Disk};
+use crate::disk::{BLOCK_BYTES, CHUNK_BLOCKS, Disk};
 
 /// The most blocks to which a volume grows.
 pub const BLOCKS_MAX: usize = 96;
 
-pub fn stamp(epoch: u64, counter: u64) -> u64 {
+pub fn tag(epoch: u64, counter: u64) -> u64 {
     epoch << 32 | counter
 }
 
 pub struct Oracle {
-    /// For each block, its last flushed stamp, or the one that it had at the last mount.
+    /// For each block, its last flushed tag, or the one that it had at the last mount.
     flushed: [u64; BLOCKS_MAX],
     /// The epoch of that mount. An unflushed write of an earlier epoch must never come back.
     opened_epoch: u64,
     /// An operator has given up the writes of the epochs before this one.
     first_epoch: u64,
     is_loss_accepted: bool,
+    /// The blocks that each stamp of each chunk stands for.
+    stamped: BTreeMap<(usize, u64), [u64; CHUNK_BLOCKS]>,
 }
 
 impl Oracle {
@@ -30,13 +35,14 @@ impl Oracle {
             opened_epoch: 0,
             first_epoch: 0,
             is_loss_accepted: false,
+            stamped: BTreeMap::new(),
         }
     }
 
     /// Notes the writes that an acknowledged flush covers.
     pub fn acknowledge(&mut self, writes: &[(usize, u64)]) {
-        for (block, stamp) in writes.iter().filter(|(_, stamp)| stamp >> 32 >= self.first_epoch) {
-            self.flushed[*block] = self.flushed[*block].max(*stamp);
+        for (block, tag) in writes.iter().filter(|(_, tag)| tag >> 32 >= self.first_epoch) {
+            self.flushed[*block] = self.flushed[*block].max(*tag);
         }
     }
 
@@ -69,6 +75,25 @@ impl Oracle {
         trusted.try_for_each(|disk| self.check_copy(record, disk))
     }
 
+    /// Checks every stamp that a power loss could leave on a disk against all blocks that it could leave.
+    pub fn check_stamps(&mut self, disk: &Disk) -> Result<(), String> {
+        let durable = disk.stamps.iter().copied().enumerate();
+        let possible = durable.chain(disk.unflushed_stamps.iter().copied());
+        for (chunk, stamp) in possible.filter(|(_, stamp)| *stamp != 0) {
+            let blocks = disk.durable.as_chunks().0[chunk];
+            let may_change =
+                |(block, tag): &(usize, u64)| block / CHUNK_BLOCKS == chunk && disk.durable[*block] != *tag;
+            if *self.stamped.entry((chunk, stamp)).or_insert(blocks) != blocks || disk.unflushed.iter().any(may_change)
+            {
+                let copy = disk.header.copy;
+                return Err(format!(
+                    "the stamp {stamp:x} of chunk {chunk} stands for other blocks on {copy:?}"
+                ));
+            }
+        }
+        Ok(())
+    }
+
     fn check_copy(&self, record: &MirrorRecord, disk: &Disk) -> Result<(), String> {
         let copy = disk.header.copy;
         if !disk.header.state.is_whole() || (disk.durable.len() as u64) < record.size_bytes / BLOCK_BYTES {
@@ -80,14 +105,14 @@ impl Oracle {
             .copied()
             .enumerate()
             .chain(disk.unflushed.iter().copied());
-        let is_valid = |block: usize, stamp: u64| {
-            stamp == self.flushed[block] || (stamp > self.flushed[block] && stamp >> 32 >= self.opened_epoch)
+        let is_valid = |block: usize, tag: u64| {
+            tag == self.flushed[block] || (tag > self.flushed[block] && tag >> 32 >= self.opened_epoch)
         };
-        match blocks.find(|(block, stamp)| !is_valid(*block, *stamp)) {
-            Some((block, stamp)) => {
+        match blocks.find(|(block, tag)| !is_valid(*block, *tag)) {
+            Some((block, tag)) => {
                 let flushed = self.flushed[block];
                 Err(format!(
-                    "the member {copy:?} has {stamp:x} in block {block}, whose flushed stamp is {flushed:x}"
+                    "the member {copy:?} has {tag:x} in block {block}, whose flushed tag is {flushed:x}"
                 ))
             }
             None => Ok(()),

@@ -17,6 +17,8 @@ pub enum Request {
     Grow(u64),
     /// Another `min_copies`.
     MinCopies(u32),
+    /// The switch to promises, or another duration of them.
+    UsePromises(u64),
 }
 
 impl Request {
@@ -29,6 +31,7 @@ impl Request {
             Self::Place(copy) => next.place(*copy).ok()?,
             Self::Retire(copy) => next.retire(*copy).ok()?,
             Self::MinCopies(count) => next.set_min_copies(*count),
+            Self::UsePromises(promise_ms) => next.use_promises(*promise_ms),
             // The record's own method refuses a volume that is this small.
             Self::Grow(size_bytes) => {
                 next.wanted_size_bytes = next.size_bytes.max(*size_bytes);

@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use revoada_mirror::{
-    CopyHeader, CopyId, CopyMachine, CopyRole, DiskTask, ImageId, ImageWrite, Input, MirrorRecord, MirrorSettings,
-    Output, Proposal, RequestId, VolumeId,
+    Change, CopyHeader, CopyId, CopyMachine, CopyRole, CopyStart, DiskTask, ImageId, ImageWrite, Input, MirrorRecord,
+    MirrorSettings, Output, Proposal, RequestId, VolumeId,
 };
 
 use crate::chance::Chance;
-use crate::disk::{self, BLOCK_BYTES, Disk};
+use crate::disk::{self, BLOCK_BYTES, CHUNK_BLOCKS, Disk};
+use crate::guards::{Clock, Guard, User};
 use crate::network::{End, Inboxes};
 use crate::oracle::{self, Oracle};
 use crate::request::Request;
@@ -23,7 +24,7 @@ const TRACE_LINES_MAX: usize = 60;
 
 /// Production's settings, scaled down to the small volume, and to a tenth of the times.
 const SETTINGS: MirrorSettings = MirrorSettings {
-    chunk_bytes: 8 * BLOCK_BYTES,
+    chunk_bytes: CHUNK_BLOCKS as u64 * BLOCK_BYTES,
     range_bytes: 2 * BLOCK_BYTES,
     window_bytes: 16 * BLOCK_BYTES,
     patience_ms: 500,
@@ -31,7 +32,13 @@ const SETTINGS: MirrorSettings = MirrorSettings {
     rest_ms: 300,
     compare_bytes_per_s: 1_000 * BLOCK_BYTES,
     repair_bytes_per_s: 500 * BLOCK_BYTES,
+    unstamped_chunks_max: 4,
+    stamp_idle_ms: 100,
+    chunks_cleared_ahead: 1,
+    stamps_per_question: 3,
 };
+/// The shortest duration of a promise.
+pub(crate) const PROMISE_MS: u64 = 150;
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Event {
@@ -40,6 +47,7 @@ pub(crate) enum Event {
     /// A step of the process with this number on a machine.
     Step(usize, u64, Step),
     PowerOn(usize),
+    Guard(usize),
     Fault,
     Operator,
 }
@@ -52,7 +60,7 @@ pub(crate) enum Step {
     Program,
 }
 
-/// An unanswered request of a program, with the blocks and stamps that it writes or covers.
+/// An unanswered request of a program, with the blocks and tags that it writes or covers.
 enum Pending {
     Write(Vec<(usize, u64)>),
     Flush(Vec<(usize, u64)>),
@@ -73,6 +81,12 @@ pub(crate) struct Process {
 pub(crate) struct Machine {
     pub disk: Disk,
     pub process: Option<Process>,
+    pub clock: Clock,
+    pub guard: Guard,
+    /// The time of its last heartbeat.
+    pub heard_at_ms: u64,
+    /// It has not confirmed the end of its users since an operator accepted a loss.
+    pub may_have_lost_users: bool,
     pub starts: u64,
     pub has_power: bool,
     /// A committed record has named its copy.
@@ -94,19 +108,25 @@ pub struct World {
     pub(crate) inboxes: Inboxes,
     /// The newest committed record.
     pub(crate) record: MirrorRecord,
+    /// The last mount that was committed.
+    pub(crate) opened: Option<User>,
+    pub(crate) settings: MirrorSettings,
     pub(crate) requests: VecDeque<(usize, Request)>,
     pub(crate) faults_until_ms: u64,
     /// The operator may empty disks. Only an accepted loss ends some of the states that follow.
     pub(crate) empties_disks: bool,
     /// False once an operator has accepted a loss. A copy on a full disk gives up its undo log.
     pub(crate) fills_disks: bool,
+    /// False in a test that makes the leader's choices itself.
+    pub(crate) has_operator: bool,
     events: BTreeMap<(u64, u64), Event>,
     counter: u64,
     oracle: Oracle,
     violation: Option<String>,
     trace: VecDeque<String>,
     counts: BTreeMap<&'static str, u64>,
-    last_flush_ms: u64,
+    /// The time of the last flush while the user ran.
+    pub(crate) last_flush_ms: u64,
     /// The programs have ended, and the writer is stopping.
     is_closing: bool,
 }
@@ -120,10 +140,13 @@ impl World {
             machines: Default::default(),
             inboxes: Inboxes::new(),
             record: MirrorRecord::new(VolumeId(1), BLOCKS * BLOCK_BYTES, 1),
+            opened: None,
+            settings: SETTINGS,
             requests: VecDeque::new(),
             faults_until_ms,
             empties_disks: false,
             fills_disks: true,
+            has_operator: true,
             events: BTreeMap::new(),
             counter: 0,
             oracle: Oracle::new(),
@@ -133,7 +156,15 @@ impl World {
             last_flush_ms: 0,
             is_closing: false,
         };
+        // The others begin as a volume of 0.8.0, and most of them are switched by a fault.
+        if !world.chance.one_in(5) {
+            world.record.use_promises(PROMISE_MS);
+        }
         for machine in 0..MACHINES {
+            world.machines[machine].clock = Clock {
+                offset_ms: world.chance.below(10_000),
+                twelfths: 11 + world.chance.below(3),
+            };
             world.install_disk(machine, None);
             world.schedule(0, Event::PowerOn(machine));
         }
@@ -165,7 +196,9 @@ impl World {
     /// Notes a commit. It has to come before any delivery of that record.
     pub fn commit(&mut self, record: MirrorRecord) {
         self.note("commit", format_args!("{record:?}"));
+        self.ambush(&record);
         self.record = record;
+        self.note_opening();
         for machine in &mut self.machines {
             machine.was_placed |= self.record.copies.contains(&machine.disk.header.copy);
         }
@@ -270,6 +303,11 @@ impl World {
         self.expect(checked);
     }
 
+    pub(crate) fn check_stamps(&mut self, index: usize) {
+        let checked = self.oracle.check_stamps(&self.machines[index].disk);
+        self.expect(checked);
+    }
+
     /// Gives a machine without a process a blank image, for a new copy or for the one that it had.
     pub(crate) fn install_disk(&mut self, machine: usize, copy: Option<CopyId>) {
         self.counter += 1;
@@ -288,8 +326,10 @@ impl World {
             Event::Arrive(end) => self.arrive(end),
             Event::Reset(end) => self.reset(end),
             Event::PowerOn(machine) => self.power_on(machine),
+            Event::Guard(machine) => self.run_guard(machine),
             Event::Fault => self.inject_fault(),
-            Event::Operator => self.operate(),
+            Event::Operator if self.has_operator => self.operate(),
+            Event::Operator => {}
             Event::Step(machine, starts, _) if self.machines[machine].starts != starts => {}
             Event::Step(machine, ..) if self.machines[machine].paused_until_ms > self.now_ms => {
                 self.schedule(self.machines[machine].paused_until_ms - self.now_ms, event);
@@ -307,8 +347,14 @@ impl World {
             return;
         }
         machine.has_power = true;
+        let start = CopyStart {
+            header: machine.disk.header.clone(),
+            stamps: machine.disk.read_stamps().into(),
+            now_ms: machine.clock.at(self.now_ms),
+            random: self.chance.draw(),
+        };
         machine.process = Some(Process {
-            copy: CopyMachine::new(machine.disk.header.clone(), SETTINGS),
+            copy: CopyMachine::new(start, self.settings),
             task: None,
             timer_at_ms: None,
             proposed: None,
@@ -331,7 +377,12 @@ impl World {
                     self.note("disk-error", format_args!("on {index}: {task:?}"));
                 } else if task == DiskTask::Undo {
                     self.count("undo");
+                } else if matches!(task, DiskTask::Stamp(_)) {
+                    self.count("stamping");
+                } else if matches!(task, DiskTask::Hash(_)) {
+                    self.count("hash");
                 }
+                self.check_stamps(index);
                 self.check();
                 self.handle(index, Input::DiskDone(result));
             }
@@ -342,12 +393,13 @@ impl World {
     /// Mounts the volume where the record says so, and repeats the proposal.
     fn run_node(&mut self, index: usize) {
         self.schedule_step(index, 50, Step::Node);
+        self.heartbeat(index);
         let machine = &mut self.machines[index];
         let Some(process) = &mut machine.process else { return };
         process.proposed = None;
         let is_writer = process.copy.record().writer == Some(machine.disk.header.copy);
         let input = match process.copy.role() {
-            CopyRole::Writer if self.is_closing => Input::Close,
+            CopyRole::Writer if self.is_closing => return self.close_volume(index, false),
             CopyRole::Idle | CopyRole::Replica
                 if is_writer && !self.is_closing && machine.unmounted_until_ms <= self.now_ms =>
             {
@@ -356,6 +408,13 @@ impl World {
             _ => Input::Tick,
         };
         self.handle(index, input);
+    }
+
+    pub(crate) fn close_volume(&mut self, index: usize, has_users: bool) {
+        if !has_users {
+            self.stop_user(index);
+        }
+        self.handle(index, Input::Close { has_users });
     }
 
     /// Writes or flushes, if the volume is mounted.
@@ -370,26 +429,25 @@ impl World {
         else {
             process
                 .written
-                .retain(|(_, stamp)| Some(stamp >> 32) == process.copy.open_epoch());
+                .retain(|(_, tag)| Some(tag >> 32) == process.copy.open_epoch());
             return self.schedule_step(index, 30, Step::Program);
         };
         self.counter += 1;
         let id = RequestId(self.counter);
         let input = if self.chance.one_in(3) {
-            process.written.retain(|(_, stamp)| stamp >> 32 == epoch);
+            process.written.retain(|(_, tag)| tag >> 32 == epoch);
             process
                 .pending
                 .insert(id, Pending::Flush(std::mem::take(&mut process.written)));
             Input::Flush(id)
         } else {
             let (blocks, length) = (process.copy.record().size_bytes / BLOCK_BYTES, 1 + self.chance.below(4));
-            let (first, stamp) = (
-                self.chance.below(blocks - length + 1),
-                oracle::stamp(epoch, self.counter),
-            );
-            let stamps = (first..first + length).map(|block| (block as usize, stamp));
-            process.pending.insert(id, Pending::Write(stamps.collect()));
-            let data = disk::encode((0..length).map(|_| stamp)).into();
+            // Most chunks are cold, so that their stamps last.
+            let blocks = if self.chance.one_in(4) { blocks } else { blocks / 4 };
+            let (first, tag) = (self.chance.below(blocks - length + 1), oracle::tag(epoch, self.counter));
+            let tags = (first..first + length).map(|block| (block as usize, tag));
+            process.pending.insert(id, Pending::Write(tags.collect()));
+            let data = disk::encode((0..length).map(|_| tag)).into();
             Input::Write(
                 id,
                 ImageWrite {
@@ -409,11 +467,12 @@ impl World {
 
     /// Gives an input to the copy on a machine, and does what an engine does afterwards.
     pub(crate) fn handle(&mut self, index: usize, input: Input) {
-        let (now_ms, starts) = (self.now_ms, self.machines[index].starts);
+        let Machine { clock, starts, .. } = self.machines[index];
+        let now_ms = self.now_ms;
         let Some(process) = &mut self.machines[index].process else {
             return;
         };
-        process.copy.handle(now_ms, input);
+        process.copy.handle(clock.at(now_ms), input);
         let outputs: Vec<Output> = std::iter::from_fn(|| process.copy.next_output()).collect();
         let starts_task = process.task.is_none() && process.copy.has_disk_task();
         if starts_task {
@@ -423,6 +482,7 @@ impl World {
         let timer = process
             .copy
             .deadline_ms()
+            .map(|due| clock.reaches(due))
             .filter(|due| process.timer_at_ms.is_none_or(|set| *due < set));
         process.timer_at_ms = timer.or(process.timer_at_ms);
         let proposal = process.copy.proposal();
@@ -430,7 +490,12 @@ impl World {
         process.proposed.clone_from(&proposal);
         let has_stopped = process.is_stopping && process.copy.is_at_rest();
 
-        if let Some(proposal) = proposal.filter(|_| is_new && self.machines[index].isolated_until_ms <= now_ms) {
+        self.push_deadline(index);
+        let is_heard = |proposal: &Proposal| {
+            let is_held = matches!(proposal.change, Change::Open(_)) && self.awaits_lost_users();
+            is_new && !is_held && self.machines[index].isolated_until_ms <= now_ms
+        };
+        if let Some(proposal) = proposal.filter(is_heard) {
             self.requests.push_back((index, Request::Apply(proposal)));
         }
         if starts_task {
@@ -472,10 +537,12 @@ impl World {
         match process.pending.remove(&request) {
             None => self.expect(Err("a request was answered twice".to_owned())),
             Some(_) if !is_done => {}
-            Some(Pending::Write(stamps)) => process.written.extend(stamps),
-            Some(Pending::Flush(stamps)) => {
-                self.oracle.acknowledge(&stamps);
-                self.last_flush_ms = self.now_ms;
+            Some(Pending::Write(tags)) => process.written.extend(tags),
+            Some(Pending::Flush(tags)) => {
+                self.oracle.acknowledge(&tags);
+                if self.record.promise_ms.is_none() || !self.machines[index].guard.running.is_empty() {
+                    self.last_flush_ms = self.now_ms;
+                }
                 self.count("flush");
                 self.check();
             }

@@ -25,11 +25,14 @@ fn check(seeds: Range<u64>) {
         shown.join("\n\n")
     );
     println!("{sums:#?}");
-    let rare = [("recovery", count / 10), ("undo", count / 200)];
-    for (kind, least) in [("flush", 50 * count), ("resync", 5 * count), ("disk-error", count)]
-        .into_iter()
-        .chain(rare)
-    {
+    let often = [("flush", 50), ("stamping", 20), ("resync", 5), ("disk-error", 1)];
+    let rare = [
+        ("freeze", count / 2),
+        ("recovery", count / 10),
+        ("undo", count / 200),
+        ("kill-without-leader", count / 200),
+    ];
+    for (kind, least) in often.map(|(kind, times)| (kind, times * count)).into_iter().chain(rare) {
         assert!(sums.get(kind).is_some_and(|sum| *sum >= least), "{kind}: {sums:?}");
     }
 }

@@ -5,24 +5,31 @@ use revoada_mirror::planted::{Bug, plant};
 
 const SEEDS_MAX: u64 = 5_000;
 
-#[test]
-fn every_planted_bug_of_mirrored_volumes_is_found() {
-    for bug in Bug::ALL {
-        plant(Some(bug));
-        // Only lost data counts, not a volume that is stuck.
-        let loses_data = |seed| {
+/// Only a violation of the bug's own invariant counts, not a volume that is stuck.
+fn find(bugs: &[Bug], violation: &str) {
+    let is_missed = |bug: &&Bug| {
+        plant(Some(**bug));
+        let violates = |seed| {
             Some((
                 seed,
-                mirror_model::run(seed)
-                    .err()
-                    .filter(|what| what.contains(": the member"))?,
+                mirror_model::run(seed).err().filter(|what| what.contains(violation))?,
             ))
         };
-        let (seed, violation) = (0..SEEDS_MAX)
-            .find_map(loses_data)
-            .unwrap_or_else(|| panic!("{bug:?} was not found"));
+        let found = (0..SEEDS_MAX).find_map(violates);
         plant(None);
-        assert_eq!(mirror_model::run(seed).err(), None, "seed {seed} without {bug:?}");
-        println!("{bug:?}: seed {seed} {}", violation.lines().next().unwrap_or_default());
-    }
+        if let Some((seed, what)) = &found {
+            assert_eq!(mirror_model::run(*seed).err(), None, "seed {seed} without {bug:?}");
+            println!("{bug:?}: seed {seed} {}", what.lines().next().unwrap_or_default());
+        }
+        found.is_none()
+    };
+    let missed: Vec<&Bug> = bugs.iter().filter(is_missed).collect();
+    assert!(missed.is_empty(), "not found: {missed:?}");
+}
+
+#[test]
+fn every_planted_bug_of_mirrored_volumes_is_found() {
+    find(&Bug::OF_DURABILITY, ": the member");
+    find(&Bug::OF_STAMPS, ": the stamp");
+    find(&Bug::OF_PROMISES, ": the user");
 }

@@ -2,11 +2,12 @@
 //!
 //! The program `mirror-lab` does the work with real engines, and prints all its samples.
 
+use std::collections::BTreeMap;
 use std::fs;
+use std::path::Path;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
-use serde_json::Value;
 
 use super::{BenchmarkRow, BenchmarkRun, FULL};
 use crate::bench::page::PromisedBound::{self, AtLeast, AtMost};
@@ -22,14 +23,37 @@ const SPEEDS: [(&str, &str, &str, f64); 3] = [
     ("reads-per-s", "uncached reads of 4 KiB", "reads/s", 0.35),
 ];
 
+/// The speeds that promises and stamps could lower: the name of the samples, their description, and the goal for the ratio.
+const COSTS: [(&str, &str, f64); 2] = [
+    ("pgbench-per-s", "pgbench with 4 clients", 0.95),
+    (
+        "random-writes-per-s",
+        "uncached random writes of 4 KiB to a full volume",
+        0.7,
+    ),
+];
+
+/// The measurements by their names.
+type Samples = BTreeMap<String, Vec<f64>>;
+
 /// The other figures: the name of the samples, their description with the unit, and the goal.
-const FIGURES: [(&str, &str, PromisedBound); 5] = [
-    ("stall-s", "stall when the other copy's machine dies, s", AtMost(7.0)),
-    // The whole failover may take 40 s, of which the lease takes up to 31.
+const FIGURES: [(&str, &str, PromisedBound); 7] = [
+    ("stall-s", "stall when the other copy's machine dies, s", AtMost(1.5)),
+    // The wait for the end of the promises takes 2 s.
     (
         "takeover-s",
-        "from the end of the lease to the first commit on the other copy, s",
-        AtMost(9.0),
+        "from the writer's death to the first commit of a file on the other copy, s",
+        AtMost(3.0),
+    ),
+    (
+        "mirrored-resync-s",
+        "three full copies: from the writer's death until two are in sync, s",
+        AtMost(10.0),
+    ),
+    (
+        "promise-left-s",
+        "least time left of a promise under load, s",
+        AtLeast(0.5),
     ),
     (
         "absence-sent-ratio",
@@ -53,25 +77,37 @@ pub fn measure(bench: &BenchmarkRun) -> Result<Vec<BenchmarkRow>> {
     );
     test::install_long_tools();
     fs::create_dir_all(&bench.base)?;
-    let (rounds, seconds) = if bench.size.seconds == FULL.seconds {
-        ("5", "10")
+    let (rounds, seconds, size_mib) = if bench.size.seconds == FULL.seconds {
+        ("5", "10", "8192")
     } else {
-        ("1", "2")
+        ("1", "2", "512")
     };
-    let output = Command::new(target.join(profile).join(LAB))
-        .args(["bench", "--rounds", rounds, "--seconds", seconds])
+    let lab = target.join(profile).join(LAB);
+    let mut samples = run_lab(bench, &lab, &["bench", "--rounds", rounds, "--seconds", seconds])?;
+    samples.extend(run_lab(
+        bench,
+        &lab,
+        &["bench-stamps", "--size-mib", size_mib, "--seconds", seconds],
+    )?);
+    rows(&samples)
+}
+
+fn run_lab(bench: &BenchmarkRun, lab: &Path, arguments: &[&str]) -> Result<Samples> {
+    let output = Command::new(lab)
+        .args(arguments)
         .env("TMPDIR", &bench.base)
         .stderr(Stdio::inherit())
         .output()
         .with_context(|| format!("cannot start {LAB}"))?;
     ensure!(output.status.success(), "{LAB} exited with {}", output.status);
-    rows(&serde_json::from_slice(&output.stdout).context("the samples are not JSON")?)
+    serde_json::from_slice(&output.stdout).context("the samples are not JSON")
 }
 
-fn rows(samples: &Value) -> Result<Vec<BenchmarkRow>> {
-    let series = |name: &str| -> Vec<f64> {
-        let values = samples[name].as_array().into_iter().flatten();
-        values.filter_map(Value::as_f64).collect()
+fn rows(samples: &Samples) -> Result<Vec<BenchmarkRow>> {
+    let series = |side: &str, key: &str| samples.get(&format!("{side}{key}")).cloned().unwrap_or_default();
+    let ratios = |to: &str, key: &str| -> Vec<f64> {
+        let pairs = series("mirrored-", key).into_iter().zip(series(to, key));
+        pairs.map(|(mirrored, other)| mirrored / other).collect()
     };
     let row = |name: &str, promise, mut values: Vec<f64>| {
         values.sort_by(f64::total_cmp);
@@ -87,21 +123,20 @@ fn rows(samples: &Value) -> Result<Vec<BenchmarkRow>> {
     };
     let mut rows = Vec::new();
     for (key, name, unit, goal) in SPEEDS {
-        let (plain, mirrored) = (series(&format!("plain-{key}")), series(&format!("mirrored-{key}")));
-        let ratios = mirrored
-            .iter()
-            .zip(&plain)
-            .map(|(mirrored, plain)| mirrored / plain)
-            .collect();
+        let mirrored = series("mirrored-", key);
         rows.push(row(&format!("{name}, {unit}"), PromisedBound::None, mirrored)?);
         rows.push(row(
             &format!("{name}, relative to the plain disk"),
             AtLeast(goal),
-            ratios,
+            ratios("plain-", key),
         )?);
     }
+    for (key, name, goal) in COSTS {
+        let name = format!("{name}, relative to a volume without promises and stamps");
+        rows.push(row(&name, AtLeast(goal), ratios("first-protocol-", key))?);
+    }
     for (key, name, promise) in FIGURES {
-        rows.push(row(name, promise, series(key))?);
+        rows.push(row(name, promise, series("", key))?);
     }
     Ok(rows)
 }

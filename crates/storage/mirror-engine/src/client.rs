@@ -88,12 +88,15 @@ impl CopyEngine {
     }
 
     /// Creates the copy, starts its engine or adopts a running one, and gives it these orders. An engine of another
-    /// version is replaced once it has no role. A mounted file system grows in the background.
+    /// version is replaced once it has no role, or if it cannot follow the record. A mounted file system grows in the background.
     ///
     /// # Errors
     /// The machine cannot serve copies, the copy does not fit or is damaged, or the engine hangs.
     pub async fn ensure(&self, orders: &EngineOrders) -> Result<EngineStatus, EngineError> {
         let request = Request::Orders(Box::new(orders.clone()));
+        if orders.record.promise_ms.is_some() {
+            self.stop_engine_without_promises().await?;
+        }
         let status = match self.ask(&request).await {
             Err(EngineError::Unreachable(error)) if error.kind() != io::ErrorKind::TimedOut => {
                 return self.start(&request).await;
@@ -116,6 +119,15 @@ impl CopyEngine {
             });
         }
         Ok(status)
+    }
+
+    /// Stops an engine of 0.8.0, which would take a record with promises for one without.
+    async fn stop_engine_without_promises(&self) -> Result<(), EngineError> {
+        match self.status().await {
+            Ok(status) if !status.knows_promises => self.stop().await,
+            Err(EngineError::Unreachable(error)) if error.kind() != io::ErrorKind::TimedOut => Ok(()),
+            answered => answered.map(drop),
+        }
     }
 
     /// Returns the present status.

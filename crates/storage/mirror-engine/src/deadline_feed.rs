@@ -10,16 +10,57 @@ use std::path::Path;
 
 use revoada_mirror::UserDeadline;
 use revoada_system::unix_socket::ShortSocketPath;
-use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType};
+use rustix::io::Errno;
+use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketAddrUnix, SocketFlags, SocketType};
 
 use crate::folder;
 
 const STATE_BYTES: usize = 16;
 
+pub(crate) fn encode(state: Option<UserDeadline>) -> [u8; STATE_BYTES] {
+    let both = state.map_or(0, |state| u128::from(state.epoch) << 64 | u128::from(state.until_ms));
+    both.to_be_bytes()
+}
+
 fn decode(state: [u8; STATE_BYTES]) -> Option<UserDeadline> {
     let both = u128::from_be_bytes(state);
     let (epoch, until_ms) = ((both >> 64) as u64, both as u64);
     (epoch > 0).then_some(UserDeadline { epoch, until_ms })
+}
+
+/// The engine's connections to guards. Nothing here waits.
+#[derive(Default)]
+pub(crate) struct DeadlineListeners {
+    sockets: Vec<UnixStream>,
+    state: Option<UserDeadline>,
+}
+
+fn send(socket: &UnixStream, state: Option<UserDeadline>) -> Result<usize, Errno> {
+    rustix::net::send(socket, &encode(state), SendFlags::DONTWAIT | SendFlags::NOSIGNAL)
+}
+
+impl DeadlineListeners {
+    /// Adds a connection, and forgets those that were closed.
+    pub fn add(&mut self, socket: UnixStream) {
+        self.sockets
+            .retain(|socket| rustix::net::recv(socket, &mut [0; 1], RecvFlags::DONTWAIT) == Err(Errno::AGAIN));
+        if send(&socket, self.state) == Ok(STATE_BYTES) {
+            self.sockets.push(socket);
+        }
+    }
+
+    /// Sends a state if it is new. A guard whose socket is full may miss a later deadline. It must not miss the end of an
+    /// epoch, so it is disconnected then, which has the same effect.
+    pub fn publish(&mut self, state: Option<UserDeadline>) {
+        let former = std::mem::replace(&mut self.state, state);
+        if former != state {
+            let is_renewal = former.map(|former| former.epoch) == state.map(|state| state.epoch);
+            self.sockets.retain(|socket| match send(socket, state) {
+                Ok(bytes) => bytes == STATE_BYTES,
+                Err(errno) => errno == Errno::AGAIN && is_renewal,
+            });
+        }
+    }
 }
 
 /// The guard's connection to the engine of a copy. It becomes readable when [`Self::read`] has something to return.
@@ -72,5 +113,48 @@ impl DeadlineFeed {
 impl AsFd for DeadlineFeed {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.socket.as_fd()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::net::UnixListener;
+
+    use super::*;
+
+    fn connected(listeners: &mut DeadlineListeners) -> DeadlineFeed {
+        let folder = tempfile::tempdir().unwrap();
+        let listener = UnixListener::bind(folder.path().join(folder::DEADLINES)).unwrap();
+        let feed = DeadlineFeed::connect(folder.path()).unwrap();
+        listeners.add(listener.accept().unwrap().0);
+        feed
+    }
+
+    fn until(until_ms: u64) -> Option<UserDeadline> {
+        Some(UserDeadline { epoch: 3, until_ms })
+    }
+
+    #[test]
+    fn a_guard_reads_the_newest_state_once() {
+        let mut listeners = DeadlineListeners::default();
+        let mut feed = connected(&mut listeners);
+        assert_eq!(feed.read().unwrap(), None);
+        listeners.publish(until(1));
+        listeners.publish(until(u64::MAX));
+        assert_eq!(feed.read().unwrap(), until(u64::MAX));
+        assert_eq!(feed.read().unwrap_err().kind(), io::ErrorKind::WouldBlock);
+        drop(listeners);
+        assert_eq!(feed.read().unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
+    }
+
+    #[test]
+    fn a_guard_that_does_not_read_blocks_nothing_and_learns_of_the_end() {
+        let mut listeners = DeadlineListeners::default();
+        let (mut slow, mut stalled) = (connected(&mut listeners), connected(&mut listeners));
+        (1..100_000).for_each(|until_ms| listeners.publish(until(until_ms)));
+        assert!(slow.read().unwrap().is_some());
+        listeners.publish(None);
+        assert_eq!(slow.read().unwrap(), None);
+        assert_eq!(stalled.read().unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
     }
 }

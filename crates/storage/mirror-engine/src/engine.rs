@@ -7,31 +7,41 @@
 //! | the disk's | tasks that no other thread runs |
 //! | the timer's | the state machine's next deadline |
 //! | one per request in [`requests`] | the node |
+//! | one in [`requests`] | guards that connect |
 //! | one in [`notes`] | the weekly comparison |
 //!
-//! No thread waits for a disk or a socket under the lock, and an idle engine wakes up once an hour. Rejected: an
-//! asynchronous runtime, which would hand every disk task to another thread and back.
+//! No thread waits for a disk or a socket under the lock, so promises and the status never do. The timer's thread and
+//! those of the connections for promises have the highest priority. Rejected: an asynchronous runtime, which would hand
+//! every disk task to another thread and back.
 
 mod block_file;
+mod disk_watch;
 mod links;
 mod notes;
 mod requests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
-use revoada_mirror::{CopyId, CopyMachine, CopyRole, DiskTask, Input, MirrorSettings, Output, Proposal, RequestId};
+use revoada_mirror::{
+    CopyId, CopyMachine, CopyRole, CopyStart, DiskTask, Input, MirrorSettings, Output, Proposal, RequestId,
+};
+use revoada_net::random::random_bytes;
+use rustix::time::{ClockId, clock_gettime};
 
 use self::block_file::{FuseSession, PendingRequest};
+use self::disk_watch::DiskWatch;
 use self::links::Network;
 use self::notes::Notes;
 pub(crate) use self::requests::{serve, serve_trial};
 use crate::control::{self, EngineOrders, EngineStatus};
+use crate::deadline_feed::DeadlineListeners;
+use crate::isolation::set_urgent;
 use crate::store::{self, CopyStore, Image};
 
 /// The disk tasks that a thread runs after its own input, before it leaves the rest to the disk's thread.
@@ -42,10 +52,10 @@ const INLINE_BYTES_MAX: usize = 64 << 10;
 
 struct Engine {
     folder: PathBuf,
-    started: Instant,
     state: Mutex<State>,
     store: Mutex<CopyStore>,
     image: Arc<Image>,
+    disk_watch: DiskWatch,
     /// The epoch in which the state machine accepts writes, or 0. Reads check it without the lock.
     open_epoch: AtomicU64,
     /// Held while the FUSE file is mounted or unmounted.
@@ -68,12 +78,21 @@ struct State {
     unanswered_bytes: usize,
     /// The time for which the timer is set.
     timer_at_ms: Option<u64>,
-    /// The part of the status whose changes the node has to see at once.
-    urgent: (CopyRole, Option<Proposal>),
+    guards: DeadlineListeners,
+    urgent: UrgentStatus,
     /// The status that was last returned.
     status: EngineStatus,
     notes: Notes,
     resync_sent_bytes: u64,
+}
+
+/// The part of the status whose changes the node has to see at once.
+#[derive(Default, PartialEq)]
+struct UrgentStatus {
+    role: CopyRole,
+    proposal: Option<Proposal>,
+    lapsing: BTreeSet<CopyId>,
+    hears_writer: bool,
 }
 
 /// The thread that runs the disk tasks which an input causes.
@@ -94,31 +113,48 @@ impl DiskWork {
 }
 
 fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
-    std::thread::Builder::new().name(name.to_owned()).spawn(work).map(drop)
+    let run = || {
+        set_urgent(false);
+        work();
+    };
+    std::thread::Builder::new().name(name.to_owned()).spawn(run).map(drop)
+}
+
+/// Returns the time on the guard's clock, which also counts while the machine is suspended.
+fn now_ms() -> u64 {
+    let now = Duration::try_from(clock_gettime(ClockId::Boottime));
+    now.unwrap_or_default().as_millis() as u64
 }
 
 impl Engine {
     /// Opens or creates the copy, and starts the threads that do not depend on a role.
     fn start(folder: &Path, orders: EngineOrders) -> io::Result<Arc<Self>> {
         let (store, header) = CopyStore::open(folder, orders.copy, &orders.record)?;
+        let start = CopyStart {
+            header,
+            stamps: store.read_stamps()?,
+            now_ms: now_ms(),
+            random: u64::from_le_bytes(random_bytes()?),
+        };
         let (notes_changed, notes_due) = mpsc::sync_channel(1);
         let engine = Arc::new(Self {
             folder: folder.to_owned(),
-            started: Instant::now(),
             state: Mutex::new(State {
-                machine: CopyMachine::new(header, MirrorSettings::default()),
+                machine: CopyMachine::new(start, MirrorSettings::default()),
                 network: Network::default(),
                 session: None,
                 requests: BTreeMap::new(),
                 last_request: 0,
                 unanswered_bytes: 0,
                 timer_at_ms: None,
-                urgent: Default::default(),
+                guards: DeadlineListeners::default(),
+                urgent: UrgentStatus::default(),
                 status: EngineStatus::default(),
                 notes: Notes::read(folder),
                 resync_sent_bytes: 0,
             }),
             image: store.image.clone(),
+            disk_watch: DiskWatch::default(),
             store: Mutex::new(store),
             open_epoch: AtomicU64::new(0),
             mounting: Mutex::new(()),
@@ -153,8 +189,16 @@ impl Engine {
         configured
     }
 
-    fn now_ms(&self) -> u64 {
-        self.started.elapsed().as_millis() as u64
+    /// Runs a request to the disk. The caller does not hold the lock.
+    fn watching_disk<T>(&self, request: impl FnOnce() -> T) -> T {
+        self.disk_watch.begin(now_ms());
+        let result = request();
+        if self.disk_watch.complete(now_ms()) {
+            // A watcher that has just seen the stall holds the lock until it waits.
+            let _state = self.state.lock();
+            self.status_changed.notify_all();
+        }
+        result
     }
 
     /// Gives the state machine an input, and does what follows from it.
@@ -176,7 +220,9 @@ impl Engine {
     }
 
     fn step(self: &Arc<Self>, state: &mut MutexGuard<'_, State>, input: Input) {
-        state.machine.handle(self.now_ms(), input);
+        state.machine.handle(now_ms(), input);
+        let user_deadline = state.machine.user_deadline();
+        state.guards.publish(user_deadline);
         self.open_epoch
             .store(state.machine.open_epoch().unwrap_or(0), Ordering::Release);
         let mut answers = Vec::new();
@@ -188,7 +234,7 @@ impl Engine {
                 Output::Acknowledge(request) => answers.extend(state.take_request(request).zip(Some(true))),
                 Output::Reject(request) => answers.extend(state.take_request(request).zip(Some(false))),
                 Output::Compared { copy, differing_bytes } => self.note_comparison(state, copy, differing_bytes),
-                Output::Resynced { sent_bytes } => state.resync_sent_bytes += sent_bytes,
+                Output::Resynced { copy, sent_bytes } => self.note_resync(state, copy, sent_bytes),
             }
         }
         let deadline = state.machine.deadline_ms();
@@ -196,7 +242,12 @@ impl Engine {
             state.timer_at_ms = deadline;
             self.deadline_changed.notify_one();
         }
-        let urgent = (state.machine.role(), state.machine.proposal());
+        let urgent = UrgentStatus {
+            role: state.machine.role(),
+            proposal: state.machine.proposal(),
+            lapsing: state.machine.lapsing(),
+            hears_writer: state.machine.hears_writer(),
+        };
         if state.urgent != urgent {
             state.urgent = urgent;
             self.status_changed.notify_all();
@@ -216,7 +267,7 @@ impl Engine {
         let Some(task) = state.machine.start_disk_task() else {
             return false;
         };
-        let result = MutexGuard::unlocked(state, || self.store.lock().perform(&task));
+        let result = MutexGuard::unlocked(state, || self.watching_disk(|| self.store.lock().perform(&task)));
         let is_news = result.is_err() || matches!(task, DiskTask::Store(_) | DiskTask::DiscardUndo);
         self.step(state, Input::DiskDone(result.map_err(|error| store::fault(&error))));
         if is_news {
@@ -235,14 +286,15 @@ impl Engine {
     }
 
     fn run_timer(self: Arc<Self>) {
+        set_urgent(true);
         let mut state = self.state.lock();
         loop {
             state.timer_at_ms = state.machine.deadline_ms();
             match state.timer_at_ms {
-                Some(at_ms) if at_ms <= self.now_ms() => self.feed(&mut state, Input::Tick, DiskWork::Background),
+                Some(at_ms) if at_ms <= now_ms() => self.feed(&mut state, Input::Tick, DiskWork::Background),
                 Some(at_ms) => {
-                    let at = self.started + Duration::from_millis(at_ms);
-                    self.deadline_changed.wait_until(&mut state, at);
+                    let left = Duration::from_millis(at_ms.saturating_sub(now_ms()));
+                    self.deadline_changed.wait_for(&mut state, left);
                 }
                 None => self.deadline_changed.wait(&mut state),
             }
@@ -271,8 +323,9 @@ impl State {
             .collect()
     }
 
-    fn status(&mut self) -> &EngineStatus {
-        let mut report = self.machine.report();
+    fn status(&mut self, disk_watch: &DiskWatch) -> &EngineStatus {
+        let (mut report, now_ms) = (self.machine.report(), now_ms());
+        report.is_disk_stalled = disk_watch.stalls_at_ms(now_ms) <= now_ms;
         let mut unreachable = BTreeMap::new();
         if self.machine.open_epoch().is_some() {
             report.differing_bytes = self.notes.differing_bytes(&self.other_members());

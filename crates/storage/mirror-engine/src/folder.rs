@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 const IMAGE: &str = "image";
 /// The state of the copy in the protocol.
 pub(crate) const HEADER: &str = "header";
+/// The stamps of the image's chunks.
+pub(crate) const STAMPS: &str = "stamps";
 /// The blocks that a resync has overwritten.
 pub(crate) const UNDO: &str = "undo";
 /// The engine's port and the results of comparisons. Nothing depends on this file.

@@ -14,13 +14,19 @@ use revoada_system::durable_file::{self, FileReaders};
 
 use crate::folder;
 
-const FORMAT: &str = "revoada-mirror-1";
+const FIRST_FORMAT: &str = "revoada-mirror-1";
+/// The format of a copy with promises and stamps. An engine of 0.8.0 would keep neither, and refuses it.
+const FORMAT_WITH_PROMISES: &str = "revoada-mirror-2";
 const SLOT_BYTES: usize = 4096;
+
+fn format_of(header: &CopyHeader) -> &'static str {
+    header.promise_ms.map_or(FIRST_FORMAT, |_| FORMAT_WITH_PROMISES)
+}
 
 /// Returns one slot.
 pub(crate) fn encode(header: &CopyHeader) -> io::Result<Vec<u8>> {
-    let json = serde_json::to_string(header)?;
-    let mut slot = format!("{FORMAT} {} {json}\n", blake3::hash(json.as_bytes()).to_hex()).into_bytes();
+    let (format, json) = (format_of(header), serde_json::to_string(header)?);
+    let mut slot = format!("{format} {} {json}\n", blake3::hash(json.as_bytes()).to_hex()).into_bytes();
     if slot.len() > SLOT_BYTES {
         return Err(io::Error::other("the header names too many copies"));
     }
@@ -30,9 +36,12 @@ pub(crate) fn encode(header: &CopyHeader) -> io::Result<Vec<u8>> {
 
 pub(crate) fn decode(slot: &[u8]) -> Option<CopyHeader> {
     let line = str::from_utf8(slot.split(|byte| *byte == b'\n').next()?).ok()?;
-    let (checksum, json) = line.strip_prefix(FORMAT)?.strip_prefix(' ')?.split_once(' ')?;
+    let (format, rest) = line.split_once(' ')?;
+    let (checksum, json) = rest.split_once(' ')?;
     let is_intact = blake3::hash(json.as_bytes()).to_hex().as_str() == checksum;
-    serde_json::from_str(json).ok().filter(|_| is_intact)
+    serde_json::from_str(json)
+        .ok()
+        .filter(|header| is_intact && format == format_of(header))
 }
 
 /// Returns the header of the copy in this folder; none if there is no copy. The engine need not run.

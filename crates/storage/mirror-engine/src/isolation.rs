@@ -20,6 +20,8 @@ const ENGINE_CGROUP: &str = "mirrors";
 /// Every write passes several threads of two engines. On a busy machine, each would otherwise wait for its turn. With
 /// the cpu controller of cgroup v2, only the weights of [`ENGINE_CGROUP`] and of its slice count against other groups.
 const NICENESS: i32 = -10;
+/// The niceness of the threads that keep the promises. If they are late, the volume's users freeze.
+const URGENT_NICENESS: i32 = -20;
 /// The folders below which the engine keeps all mounts, for itself and for mke2fs.
 const SYSTEM_FOLDERS: [&str; 10] = [
     "/proc", "/sys", "/dev", "/etc", "/usr", "/lib", "/lib64", "/bin", "/sbin", "/nix",
@@ -39,6 +41,15 @@ pub(crate) fn isolate(folder: &Path) -> io::Result<()> {
     // Only pages that are used: the program is large, and the engine a small part of it.
     let _ = rustix::mm::mlockall(MlockAllFlags::CURRENT | MlockAllFlags::FUTURE | MlockAllFlags::ONFAULT);
     Ok(())
+}
+
+/// Gives this thread the priority of the promises, or the engine's usual one. An engine without a priority gets neither.
+pub(crate) fn set_urgent(is_urgent: bool) {
+    // Each thread has its own niceness on Linux, and inherits that of its creator.
+    if rustix::process::getpriority_process(Some(rustix::process::getpid())) == Ok(NICENESS) {
+        let niceness = if is_urgent { URGENT_NICENESS } else { NICENESS };
+        let _ = rustix::process::setpriority_process(Some(rustix::thread::gettid()), niceness);
+    }
 }
 
 /// Moves to a group without tasks and limits.

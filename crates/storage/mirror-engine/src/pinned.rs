@@ -6,13 +6,15 @@ use std::net::Ipv4Addr;
 use bytes::Bytes;
 use revoada_mirror::{
     Change, CopyHeader, CopyId, CopyReport, CopyRole, CopyState, Digest, Extent, Hello, ImageId, ImageWrite, Members,
-    Message, MirrorRecord, Proposal, ResyncProgress, StreamPosition, VolumeId, Welcome,
+    Message, MirrorRecord, PromiseRequest, Proposal, ResyncProgress, StampRun, StreamPosition, UserDeadline, VolumeId,
+    Welcome,
 };
 
 use crate::control::{self, Answer, EngineOrders, EnginePeer, EngineStatus, Request};
 use crate::pinned_file::compare_pinned;
 use crate::store::undo;
-use crate::{header_file, wire};
+use crate::wire::{self, WireVersion};
+use crate::{deadline_feed, header_file};
 
 const POSITION: StreamPosition = StreamPosition { epoch: 4, sequence: 5 };
 
@@ -49,6 +51,12 @@ fn the_files_of_a_copy_keep_their_bytes() {
         }
         file.written("undo-of-zeros", &undo::encode(7, &[0; 65_536]));
         file.written("undo-of-data", &undo::encode(7, &[1; 65_536]));
+        let with_promises = CopyHeader {
+            promise_ms: Some(1_500),
+            ..header(CopyState::Whole { epoch: 3 })
+        };
+        let stored = file.written("with-promises", &header_file::encode(&with_promises).unwrap());
+        assert_eq!(header_file::decode(&stored), Some(with_promises));
     });
 }
 
@@ -64,7 +72,21 @@ fn the_messages_between_engines_keep_their_bytes() {
         to: CopyId(6),
         epoch: 4,
         members: members(),
+        promise_ms: None,
     };
+    let hello_with_promises = Hello {
+        promise_ms: Some(1_500),
+        ..hello.clone()
+    };
+    let request = PromiseRequest {
+        volume: VolumeId(1),
+        writer: CopyId(2),
+        to: CopyId(6),
+        epoch: 4,
+        duration_ms: 1_500,
+        sent_ms: 9,
+    };
+    let (image, sent_ms) = (ImageId(3), 9);
     let welcome = Welcome {
         image: ImageId(3),
         size_bytes: 1 << 30,
@@ -99,14 +121,22 @@ fn the_messages_between_engines_keep_their_bytes() {
         ("done", Message::Done),
         ("digest", Message::Digest(Digest([7; 32]))),
         ("reserved", Message::Reserved { size_bytes: 1 << 31 }),
+        ("hello-with-promises", Message::Hello(hello_with_promises)),
+        ("ask", Message::Ask(request)),
+        ("promise", Message::Promise { image, sent_ms }),
+        ("release", Message::Release),
+        ("stamp", Message::Stamp(vec![StampRun { chunks: 1..3, stamp: 7 }])),
+        ("list-stamps", Message::ListStamps(1..3)),
+        ("stamps", Message::Stamps(vec![0, 7])),
     ];
     compare_pinned("wire.txt", |file| {
-        file.written("protocol", wire::PROTOCOL);
+        file.written("protocol", WireVersion::First.name());
         for (name, message) in messages {
             let (head, data) = wire::encode(&message).unwrap();
             let stored = file.written(name, &[&head, data].concat());
             assert_eq!(wire::decode(&mut &stored[..]).unwrap(), message);
         }
+        file.written("protocol-with-promises", WireVersion::WithPromises.name());
     });
 }
 
@@ -197,5 +227,8 @@ fn the_control_messages_keep_their_bytes() {
             let stored = file.written(name, &control::line(&answer));
             assert_eq!(control::parse::<Answer>(&stored).unwrap(), answer);
         }
+        let deadline = UserDeadline { epoch: 4, until_ms: 9 };
+        file.written("deadline", &deadline_feed::encode(Some(deadline)));
+        file.written("no-deadline", &deadline_feed::encode(None));
     });
 }

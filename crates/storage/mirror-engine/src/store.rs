@@ -1,6 +1,7 @@
 //! The files of a copy, which perform the disk tasks of the protocol.
 
 mod image;
+mod stamps;
 #[cfg(test)]
 mod tests;
 pub(crate) mod undo;
@@ -9,11 +10,14 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use revoada_mirror::{CopyHeader, CopyId, CopyState, DiskAnswer, DiskFault, DiskTask, ImageId, MirrorRecord};
+use revoada_mirror::{
+    CopyHeader, CopyId, CopyState, DiskAnswer, DiskFault, DiskTask, ImageId, MirrorRecord, MirrorSettings,
+};
 use revoada_net::random::random_bytes;
 use revoada_system::durable_file::sync_folder;
 
 pub(crate) use self::image::Image;
+use self::stamps::StampFile;
 use self::undo::UndoLog;
 use crate::error::Doing as _;
 use crate::folder::image_path;
@@ -24,6 +28,7 @@ pub(crate) struct CopyStore {
     folder: PathBuf,
     pub image: Arc<Image>,
     undo: Option<UndoLog>,
+    stamps: StampFile,
 }
 
 /// Returns an error as the protocol sees it.
@@ -76,8 +81,13 @@ impl CopyStore {
             folder: folder.to_owned(),
             image: Arc::new(image),
             undo: None,
+            stamps: StampFile::open(folder, header.promise_ms.is_some()).doing("open the stamps")?,
         };
         Ok((store, header))
+    }
+
+    pub fn read_stamps(&self) -> io::Result<Vec<u64>> {
+        self.stamps.read().doing("read the stamps")
     }
 
     pub fn perform(&mut self, task: &DiskTask) -> io::Result<DiskAnswer> {
@@ -105,6 +115,11 @@ impl CopyStore {
             DiskTask::DiscardUndo => {
                 self.undo = None;
                 UndoLog::discard(&self.folder).doing("delete the undo log")?;
+            }
+            DiskTask::ClearStamps(chunks) => self.stamps.clear(chunks).doing("clear stamps")?,
+            DiskTask::Stamp(runs) => {
+                let chunks = self.image.size_bytes()? / MirrorSettings::default().chunk_bytes;
+                self.stamps.stamp(runs, chunks).doing("store stamps")?;
             }
         }
         Ok(DiskAnswer::Done)

@@ -22,7 +22,7 @@ use rustls::{
     ServerConnection, SignatureScheme,
 };
 
-use crate::wire::PROTOCOL;
+use crate::wire::WireVersion;
 
 /// The fixed start of the SubjectPublicKeyInfo of an ed25519 key (RFC 8410 §4); 32 bytes of key follow.
 const ED25519_SPKI_PREFIX: [u8; 12] = [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00];
@@ -68,13 +68,12 @@ impl TlsIdentity {
             .dangerous()
             .with_custom_certificate_verifier(verifier.clone())
             .with_client_cert_resolver(Arc::new(AlwaysResolvesClientRawPublicKeys::new(key.clone())));
-        client.alpn_protocols = vec![PROTOCOL.to_vec()];
         client.resumption = rustls::client::Resumption::disabled();
         let mut server = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&rustls::version::TLS13])?
             .with_client_cert_verifier(verifier)
             .with_cert_resolver(Arc::new(AlwaysResolvesServerRawPublicKeys::new(key)));
-        server.alpn_protocols = vec![PROTOCOL.to_vec()];
+        server.alpn_protocols = WireVersion::ALL.map(|version| version.name().to_vec()).into();
         server.send_tls13_tickets = 0;
         Ok(Self {
             client: Arc::new(client),
@@ -82,10 +81,10 @@ impl TlsIdentity {
         })
     }
 
-    pub fn connect(&self, socket: TcpStream) -> io::Result<TlsLink> {
+    pub fn connect(&self, socket: TcpStream, version: WireVersion) -> io::Result<TlsLink> {
         let name = ServerName::from(socket.peer_addr()?.ip());
         handshake(
-            ClientConnection::new(self.client.clone(), name)
+            ClientConnection::new_with_alpn(self.client.clone(), name, vec![version.name().to_vec()])
                 .map_err(io::Error::other)?
                 .into(),
             socket,
@@ -129,7 +128,7 @@ fn handshake(mut session: Connection, mut socket: TcpStream) -> io::Result<TlsLi
     socket.set_read_timeout(None)?;
     let presented = session.peer_certificates().and_then(<[_]>::first);
     let key = presented.and_then(|key| key.strip_prefix(&ED25519_SPKI_PREFIX)?.try_into().ok());
-    let peer_key = key.filter(|_| session.alpn_protocol() == Some(PROTOCOL));
+    let peer_key = key.filter(|_| session.alpn_protocol().is_some());
     let peer_key = peer_key.ok_or_else(|| io::Error::other("the other side is not an engine"))?;
     session.set_buffer_limit(None);
     let session = Arc::new(Mutex::new(session));

@@ -1,19 +1,40 @@
 //! The messages between engines as bytes.
 //!
 //! A frame is one byte for its kind, four for the length of the rest, and the rest. Numbers are big-endian. The rare
-//! messages are JSON, in which a later version can add fields. Anything else that changes needs a new [`PROTOCOL`], beside
-//! the old one: an upgrade leaves running engines alone.
+//! messages are JSON, in which a later version can add fields. Anything else that changes needs a new [`WireVersion`], beside
+//! the old one: an upgrade leaves running engines alone. Version 2 only adds the messages of promises and stamps.
 
 use std::io::{self, Read};
+use std::ops::Range;
 
 use bytes::Bytes;
-use revoada_mirror::{Digest, Extent, ImageWrite, Message};
+use revoada_mirror::{
+    CopyId, Digest, Extent, ImageId, ImageWrite, Message, PromiseRequest, STAMPS_PER_MESSAGE_MAX, StampRun, VolumeId,
+};
 use serde::de::DeserializeOwned;
 
 use crate::buffers::{Buffer, TRANSFER_BYTES_MAX};
 
-/// The name and version of the protocol, which TLS negotiates (ALPN, RFC 7301).
-pub(crate) const PROTOCOL: &[u8] = b"revoada-mirror/1";
+/// A version of the protocol. The writer offers only the one of its volume, and every engine accepts all that it knows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum WireVersion {
+    /// The version of 0.8.0.
+    First,
+    WithPromises,
+}
+
+impl WireVersion {
+    pub const ALL: [Self; 2] = [Self::First, Self::WithPromises];
+
+    /// Returns the name that TLS negotiates (ALPN, RFC 7301).
+    pub fn name(self) -> &'static [u8] {
+        match self {
+            Self::First => b"revoada-mirror/1",
+            Self::WithPromises => b"revoada-mirror/2",
+        }
+    }
+}
+
 /// The longest frame without the bytes of a write.
 const FIELDS_BYTES_MAX: usize = 4096;
 
@@ -29,10 +50,16 @@ const PING: u8 = 9;
 const MEMBERS: u8 = 10;
 const RESERVE: u8 = 11;
 const SEAL: u8 = 12;
+const RELEASE: u8 = 13;
+const STAMP: u8 = 14;
+const LIST_STAMPS: u8 = 15;
+const ASK: u8 = 16;
 const WELCOME: u8 = 64;
 const DONE: u8 = 65;
 const DIGEST: u8 = 66;
 const RESERVED: u8 = 67;
+const STAMPS: u8 = 68;
+const PROMISE: u8 = 69;
 
 fn invalid() -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, "the other engine sent an invalid message")
@@ -58,6 +85,27 @@ pub(crate) fn encode(message: &Message) -> io::Result<(Vec<u8>, &[u8])> {
         Message::Done => (DONE, Vec::new(), &[]),
         Message::Digest(digest) => (DIGEST, digest.0.to_vec(), &[]),
         Message::Reserved { size_bytes } => (RESERVED, numbers(&[*size_bytes]), &[]),
+        Message::Release => (RELEASE, Vec::new(), &[]),
+        Message::Stamp(runs) => {
+            let fields = runs
+                .iter()
+                .flat_map(|run| [run.chunks.start, run.chunks.end, run.stamp]);
+            (STAMP, numbers(&fields.collect::<Vec<_>>()), &[])
+        }
+        Message::ListStamps(chunks) => (LIST_STAMPS, numbers(&[chunks.start, chunks.end]), &[]),
+        Message::Stamps(stamps) => (STAMPS, numbers(stamps), &[]),
+        Message::Ask(ask) => {
+            let fields = [
+                ask.volume.0,
+                ask.writer.0,
+                ask.to.0,
+                ask.epoch,
+                ask.duration_ms,
+                ask.sent_ms,
+            ];
+            (ASK, numbers(&fields), &[])
+        }
+        Message::Promise { image, sent_ms } => (PROMISE, numbers(&[image.0, *sent_ms]), &[]),
     };
     let length = u32::try_from(fields.len() + data.len()).map_err(|_| invalid())?;
     Ok(([&[kind][..], &length.to_be_bytes(), &fields].concat(), data))
@@ -109,6 +157,23 @@ impl<R: Read> Frame<'_, R> {
         let is_valid = length <= TRANSFER_BYTES_MAX as u64;
         is_valid.then_some(Extent { offset, length }).ok_or_else(invalid)
     }
+
+    fn chunks(&mut self, count_max: u64) -> io::Result<Range<u64>> {
+        let chunks = self.number()?..self.number()?;
+        let is_valid = !chunks.is_empty() && chunks.end - chunks.start <= count_max;
+        is_valid.then_some(chunks).ok_or_else(invalid)
+    }
+
+    fn stamp_run(&mut self) -> io::Result<StampRun> {
+        let (chunks, stamp) = (self.chunks(u64::MAX)?, self.number()?);
+        (stamp != 0).then_some(StampRun { chunks, stamp }).ok_or_else(invalid)
+    }
+
+    /// Reads the rest as a list of stamps, or of their runs.
+    fn list<T>(&mut self, item: fn(&mut Self) -> io::Result<T>) -> io::Result<Vec<T>> {
+        let items = std::iter::from_fn(|| (self.left > 0).then(|| item(self)));
+        items.take(STAMPS_PER_MESSAGE_MAX).collect()
+    }
 }
 
 /// Reads one message.
@@ -146,6 +211,22 @@ pub(crate) fn decode(reader: &mut impl Read) -> io::Result<Message> {
         RESERVED => Message::Reserved {
             size_bytes: frame.number()?,
         },
+        RELEASE => Message::Release,
+        STAMP => Message::Stamp(frame.list(Frame::stamp_run)?),
+        LIST_STAMPS => Message::ListStamps(frame.chunks(STAMPS_PER_MESSAGE_MAX as u64)?),
+        STAMPS => Message::Stamps(frame.list(Frame::number)?),
+        ASK => Message::Ask(PromiseRequest {
+            volume: VolumeId(frame.number()?),
+            writer: CopyId(frame.number()?),
+            to: CopyId(frame.number()?),
+            epoch: frame.number()?,
+            duration_ms: frame.number()?,
+            sent_ms: frame.number()?,
+        }),
+        PROMISE => Message::Promise {
+            image: ImageId(frame.number()?),
+            sent_ms: frame.number()?,
+        },
         _ => return Err(invalid()),
     };
     (frame.left == 0).then_some(message).ok_or_else(invalid)
@@ -159,9 +240,13 @@ mod tests {
     fn frames_beyond_the_limits_are_refused_before_they_are_read() {
         let huge_write = [&[REPAIR, 255, 255, 255, 255][..], &[0; 8]].concat();
         let huge_hash = [&[HASH, 0, 0, 0, 16][..], &[0; 8], &[255; 8]].concat();
+        let huge_list = [&[LIST_STAMPS, 0, 0, 0, 16][..], &[0; 8], &[255; 8]].concat();
+        let many_stamps = [&[STAMPS, 255, 255, 255, 248][..], &vec![0; 8 * STAMPS_PER_MESSAGE_MAX]].concat();
         let frames = [
             &huge_write[..],
             &huge_hash,
+            &huge_list,
+            &many_stamps,
             &[FLUSH, 0, 0, 0, 1, 0],
             &[JOIN, 0, 0, 0, 1, 0],
             &[0; 5],

@@ -4,11 +4,12 @@
 //! answer is sent after both. A failure empties the queue, so nothing ever builds on a task that failed.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use bytes::Bytes;
 
 use crate::header::CopyHeader;
-use crate::message::{Digest, Extent, ImageWrite, LinkId, Message, RequestId};
+use crate::message::{Digest, Extent, ImageWrite, LinkId, Message, RequestId, StampRun};
 
 /// The most writes in one task.
 const BATCH_WRITES_MAX: usize = 64;
@@ -39,6 +40,10 @@ pub enum DiskTask {
     Undo,
     /// Deletes the undo log, durably.
     DiscardUndo,
+    /// Clears the stamps of these chunks, which may reach beyond the image, and makes all stamps durable.
+    ClearStamps(Vec<Range<u64>>),
+    /// Stores stamps, durably. A disk without room for them may leave them out.
+    Stamp(Vec<StampRun>),
 }
 
 /// The result of a [`DiskTask`].
@@ -111,6 +116,15 @@ impl DiskQueue {
     pub fn push_write(&mut self, write: ImageWrite, keeps_undo: bool, then: Then) {
         let writes = vec![write];
         self.push(DiskTask::Write { writes, keeps_undo }, then);
+    }
+
+    /// Clears stamps as early as possible, so that one sync serves all writes that wait.
+    pub fn push_clear(&mut self, chunks: Range<u64>) {
+        let mut tasks = self.waiting.iter_mut().filter_map(|(task, _)| task.as_mut());
+        match tasks.rfind(|task| matches!(task, DiskTask::ClearStamps(_) | DiskTask::Stamp(_))) {
+            Some(DiskTask::ClearStamps(earlier)) => earlier.push(chunks),
+            _ => self.push(DiskTask::ClearStamps(vec![chunks]), Then::Nothing),
+        }
     }
 
     /// Adds a step that follows all tasks so far.

@@ -26,7 +26,7 @@ pub struct CopyHeader {
     pub state: CopyState,
     /// The image is exactly the volume at this position. A clean stop stores it, and the next write erases it first.
     pub token: Option<StreamPosition>,
-    /// The longest promise of this copy that may still last. None until the volume uses promises, and never afterwards.
+    /// The longest promise that the copy may have given. None until the volume uses promises, and never afterwards.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub promise_ms: Option<u64>,
 }

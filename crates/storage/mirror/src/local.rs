@@ -5,9 +5,13 @@ use std::collections::{BTreeSet, VecDeque};
 use crate::disk::{DiskQueue, DiskTask, Then};
 use crate::header::{CopyHeader, StreamPosition};
 use crate::ids::CopyId;
+use crate::machine::CopyStart;
 use crate::message::{LinkId, Message, RequestId};
+use crate::planted::{Bug, is_planted};
+use crate::promise::GivenPromises;
 use crate::record::MirrorRecord;
 use crate::settings::MirrorSettings;
+use crate::stamps::Stamps;
 
 /// Something that the caller of the state machine has to do, in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,6 +35,8 @@ pub enum Output {
     },
     /// A resync has sent its last repair.
     Resynced {
+        /// The other copy.
+        copy: CopyId,
         /// The bytes of all its repairs.
         sent_bytes: u64,
     },
@@ -48,6 +54,8 @@ pub(crate) struct LocalCopy {
     pub stored: CopyHeader,
     /// The state of the volume that the image equals when the disk's queue is empty.
     pub position: Option<StreamPosition>,
+    pub promises: GivenPromises,
+    pub stamps: Stamps,
     pub disk: DiskQueue,
     pub outputs: VecDeque<Output>,
     pub problem: Option<String>,
@@ -59,15 +67,22 @@ pub(crate) struct LocalCopy {
 }
 
 impl LocalCopy {
-    pub fn new(header: CopyHeader, settings: MirrorSettings) -> Self {
+    pub fn new(start: CopyStart, settings: MirrorSettings) -> Self {
+        let (header, mut disk) = (start.header, DiskQueue::default());
+        if header.promise_ms.is_some() && !is_planted(Bug::TrustsUnsyncedClear) {
+            // The process before this one may have cleared stamps without a sync.
+            disk.push_clear(0..0);
+        }
         Self {
             settings,
-            now_ms: 0,
+            now_ms: start.now_ms,
+            promises: GivenPromises::at_start(&header, start.now_ms),
+            stamps: Stamps::new(start.stamps, start.random),
             record: MirrorRecord::default(),
             position: header.token,
             stored: header.clone(),
             header,
-            disk: DiskQueue::default(),
+            disk,
             outputs: VecDeque::new(),
             problem: None,
             has_no_room_for_undo: false,

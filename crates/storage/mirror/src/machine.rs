@@ -8,11 +8,25 @@ use crate::ids::CopyId;
 use crate::local::{LocalCopy, Output};
 use crate::message::{Hello, ImageWrite, LinkId, Message, RequestId};
 use crate::planted::{Bug, is_planted};
+use crate::promise::{self, UserDeadline};
 use crate::record::{Change, MirrorRecord, Proposal};
 use crate::replica::{self, Replica};
 use crate::report::{CopyReport, CopyRole};
 use crate::settings::MirrorSettings;
 use crate::writer::Writer;
+
+/// The state in which a process finds its copy.
+#[derive(Debug, Clone, Default)]
+pub struct CopyStart {
+    /// The stored header.
+    pub header: CopyHeader,
+    /// The stored stamp of each chunk. It may be shorter than the image.
+    pub stamps: Vec<u64>,
+    /// The time, after the end of any earlier process of this copy.
+    pub now_ms: u64,
+    /// A random number, from which the process draws its stamps.
+    pub random: u64,
+}
 
 /// Something that has happened to a copy.
 #[derive(Debug, Clone)]
@@ -22,7 +36,10 @@ pub enum Input {
     /// The node wants to mount the volume. The copy takes over when the record names it as the writer.
     Open,
     /// The file system is unmounted, and the writer should stop cleanly.
-    Close,
+    Close {
+        /// A process still has the file system, so the promises have to run out.
+        has_users: bool,
+    },
     /// The mount was aborted. The writer stops at once, as in a crash.
     Abort,
     /// The process is about to exit. It may do so when [`CopyMachine::is_at_rest`].
@@ -74,10 +91,10 @@ pub struct CopyMachine {
 }
 
 impl CopyMachine {
-    /// Creates the state machine of a copy with this stored header.
-    pub fn new(header: CopyHeader, settings: MirrorSettings) -> Self {
+    /// Creates the state machine of a copy. Its disk may have a task at once.
+    pub fn new(start: CopyStart, settings: MirrorSettings) -> Self {
         Self {
-            local: LocalCopy::new(header, settings),
+            local: LocalCopy::new(start, settings),
             role: Role::Idle,
             wants_to_write: false,
             farewell: None,
@@ -86,17 +103,18 @@ impl CopyMachine {
         }
     }
 
-    /// Handles an input. The time is that of a monotonic clock, and matters only for progress, never for durability.
+    /// Handles an input. The time is that of a monotonic clock that also counts while the machine is suspended. It
+    /// matters for progress and for promises, never for durability.
     pub fn handle(&mut self, now_ms: u64, input: Input) {
         self.local.now_ms = now_ms;
         let local = &mut self.local;
         match (input, &mut self.role) {
             (Input::Record(record), _) => self.accept_record(record),
             (Input::Open, _) => self.wants_to_write = !self.is_stopping,
-            (Input::Close, role) => {
+            (Input::Close { has_users }, role) => {
                 self.wants_to_write = false;
                 if let Role::Writer(writer) = role
-                    && !writer.close()
+                    && !writer.close(has_users)
                 {
                     self.leave_role();
                 }
@@ -114,6 +132,7 @@ impl CopyMachine {
             (Input::ReadFailed(fault), _) => self.fail(fault),
             (Input::DiskDone(result), _) => self.finish_disk_task(result),
             (Input::Received(link, Message::Hello(hello)), _) => self.greet(link, hello),
+            (Input::Received(link, Message::Ask(request)), _) => promise::answer(local, link, request),
             (Input::Received(link, message), Role::Writer(writer)) => writer.receive(local, link, message),
             (Input::Received(link, message), Role::Replica(replica)) if replica.link == link => {
                 if replica.receive(local, message).is_err() {
@@ -153,9 +172,33 @@ impl CopyMachine {
 
     /// Returns the time at which it needs [`Input::Tick`]; none if it only waits for other inputs.
     pub fn deadline_ms(&self) -> Option<u64> {
-        match &self.role {
+        let of_role = match &self.role {
             Role::Writer(writer) => writer.deadline_ms(&self.local),
             _ => (self.wants_to_write && self.is_resting()).then_some(self.rests_until_ms),
+        };
+        let of_hearing = self.hears_writer().then_some(self.local.promises.hears_until_ms);
+        of_role.into_iter().chain(of_hearing).min()
+    }
+
+    /// Returns the time until which the volume's users may run; none without an open epoch. The caller passes each change
+    /// on to the guard.
+    pub fn user_deadline(&self) -> Option<UserDeadline> {
+        match &self.role {
+            Role::Writer(writer) if writer.is_open() => Some(writer.user_deadline()),
+            _ => None,
+        }
+    }
+
+    /// Returns [`CopyReport::hears_writer`].
+    pub fn hears_writer(&self) -> bool {
+        self.local.now_ms < self.local.promises.hears_until_ms
+    }
+
+    /// Returns [`CopyReport::lapsing`].
+    pub fn lapsing(&self) -> BTreeSet<CopyId> {
+        match &self.role {
+            Role::Writer(writer) => writer.lapsing(&self.local),
+            _ => BTreeSet::new(),
         }
     }
 
@@ -181,10 +224,7 @@ impl CopyMachine {
 
     /// Returns the epoch in which it accepts writes; none if it does not. A mount belongs to one epoch.
     pub fn open_epoch(&self) -> Option<u64> {
-        match &self.role {
-            Role::Writer(writer) if writer.is_open() => Some(writer.epoch),
-            _ => None,
-        }
+        self.user_deadline().map(|deadline| deadline.epoch)
     }
 
     /// Returns true if it has no role, and its disk has nothing to do.
@@ -223,6 +263,8 @@ impl CopyMachine {
                 _ => Default::default(),
             },
             problem: self.local.problem.clone(),
+            hears_writer: self.hears_writer(),
+            lapsing: self.lapsing(),
             ..CopyReport::default()
         }
     }
@@ -277,6 +319,7 @@ impl CopyMachine {
     fn stop(&mut self) {
         self.is_stopping = true;
         self.stop_writing();
+        self.local.clear_doubted_stamps();
         if self.local.header.token != self.local.position {
             self.local.header.token = self.local.position;
             self.local.sync_and_store(Then::Nothing);
@@ -346,6 +389,7 @@ impl CopyMachine {
         let storing = local.disk.clear();
         local.header = storing.unwrap_or_else(|| local.stored.clone());
         (local.header.token, local.position) = (None, None);
+        local.stamps.doubt();
         local.problem = Some(fault.message);
         self.rests_until_ms = local.now_ms + local.settings.rest_ms;
     }
@@ -441,7 +485,11 @@ mod tests {
             token: Some(StreamPosition { epoch: 1, sequence: 9 }),
             promise_ms: None,
         };
-        let mut machine = CopyMachine::new(header, MirrorSettings::default());
+        let start = CopyStart {
+            header,
+            ..CopyStart::default()
+        };
+        let mut machine = CopyMachine::new(start, MirrorSettings::default());
         machine.handle(0, Input::WithoutAddress(without_address.iter().copied().collect()));
         machine.handle(0, Input::Record(record));
         machine.handle(0, Input::Open);

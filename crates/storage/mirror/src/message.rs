@@ -1,7 +1,9 @@
 //! The messages between a writer and another copy. Each connection is one ordered stream of one epoch.
 //!
 //! The copy answers in the order of the questions, so an answer needs no number. It reports every refusal and failure by
-//! closing the connection.
+//! closing the connection. Promises have a second connection, on which a refusal is silence.
+
+use std::ops::Range;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -9,6 +11,9 @@ use serde::{Deserialize, Serialize};
 use crate::header::StreamPosition;
 use crate::ids::{CopyId, ImageId, VolumeId};
 use crate::record::Members;
+
+/// The most stamps, or runs of them, in one message.
+pub const STAMPS_PER_MESSAGE_MAX: usize = 16_384;
 
 /// The hash of a range of an image.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,6 +37,11 @@ impl Extent {
     /// Returns the offset after its last byte.
     pub fn end(self) -> u64 {
         self.offset.saturating_add(self.length)
+    }
+
+    /// Returns the numbers of the chunks that it touches.
+    pub fn chunks(self, chunk_bytes: u64) -> Range<u64> {
+        self.offset / chunk_bytes..self.end().div_ceil(chunk_bytes)
     }
 
     /// Returns true if both have a byte in common.
@@ -72,6 +82,35 @@ pub struct Hello {
     pub epoch: u64,
     /// Every copy that may be in sync.
     pub members: Members,
+    /// The duration of the promises in this epoch, if it has promises and stamps.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub promise_ms: Option<u64>,
+}
+
+/// The question for a promise.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct PromiseRequest {
+    /// The volume.
+    pub volume: VolumeId,
+    /// The sender. The transport has to check that it holds the key of this copy's node.
+    pub writer: CopyId,
+    /// The copy that it wants to reach.
+    pub to: CopyId,
+    /// The sender's epoch.
+    pub epoch: u64,
+    /// The duration of the promise.
+    pub duration_ms: u64,
+    /// The time on the sender's clock, from which the promise counts.
+    pub sent_ms: u64,
+}
+
+/// Adjacent chunks with one stamp.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StampRun {
+    /// The numbers of the chunks.
+    pub chunks: Range<u64>,
+    /// The stamp, which is not 0.
+    pub stamp: u64,
 }
 
 /// The answer to [`Hello`], after the copy has synced its image and stored the epoch.
@@ -126,6 +165,14 @@ pub enum Message {
     },
     /// The writer stops cleanly. The answer is [`Self::Done`], once the image and its token are durable.
     Seal,
+    /// The users of the epoch have ended, so the copy's promises end too.
+    Release,
+    /// Stamps chunks of a whole copy as they are at this point of the stream.
+    Stamp(Vec<StampRun>),
+    /// Asks for the [`Self::Stamps`] of these chunks.
+    ListStamps(Range<u64>),
+    /// Asks for a [`Self::Promise`], on the second connection.
+    Ask(PromiseRequest),
     /// Answers [`Self::Hello`].
     Welcome(Welcome),
     /// Answers the oldest question.
@@ -136,6 +183,15 @@ pub enum Message {
     Reserved {
         /// The space that the copy has reserved.
         size_bytes: u64,
+    },
+    /// Answers [`Self::ListStamps`], with 0 for a chunk without a stamp.
+    Stamps(Vec<u64>),
+    /// Answers [`Self::Ask`]: the copy opens no later epoch for the duration.
+    Promise {
+        /// Its image.
+        image: ImageId,
+        /// The time in the question.
+        sent_ms: u64,
     },
 }
 

@@ -17,17 +17,71 @@ pub enum Bug {
     IgnoresFailedSync,
     /// The leader promotes a copy that is not in sync.
     PromotesJoining,
+    /// A new writer opens before its own promises have ended.
+    OpensWithoutWaiting,
+    /// A restarted engine forgets that it may have promised.
+    ForgetsPromisesAtStart,
+    /// The writer needs no promise from a copy that it has only proposed.
+    NeedsNoPromiseOfProposed,
+    /// One promise suffices instead of all.
+    NeedsOnePromise,
+    /// The writer stops needing a promise before the drop is committed.
+    NeedsNoPromiseDuringDrop,
+    /// A copy promises to the writer of a lower epoch.
+    PromisesToLowerEpoch,
+    /// A promise counts from its arrival.
+    CountsPromiseFromArrival,
+    /// The wait of a new writer has no margin for the rates of clocks.
+    IgnoresClockRates,
+    /// The writer adds a copy whose promise ends before the guard's deadline.
+    AddsWithShortPromise,
+    /// The guard thaws a user of which only one volume is renewed.
+    ThawsByOneVolume,
+    /// A writer without partners goes on without a leader, while an operator accepts a loss.
+    RunsWithoutLeader,
+    /// A copy writes before the cleared stamp is durable.
+    WritesBeforeClearing,
+    /// A copy stores a stamp before its image is synced.
+    StampsBeforeSync,
+    /// A joining copy takes stamps.
+    JoiningCopyTakesStamps,
+    /// A restarted engine trusts a cleared stamp that is not synced.
+    TrustsUnsyncedClear,
+    /// After a disk error, a copy takes stamps for cleared that it only meant to clear.
+    KeepsStampsAfterError,
 }
 
 impl Bug {
-    /// All bugs.
-    pub const ALL: [Self; 6] = [
+    /// The bugs that lose flushed writes.
+    pub const OF_DURABILITY: [Self; 6] = [
         Self::AcknowledgesBeforeDrop,
         Self::AddsBeforeWaiting,
         Self::SkipsEpochCheck,
         Self::KeepsMembersAfterCrash,
         Self::IgnoresFailedSync,
         Self::PromotesJoining,
+    ];
+    /// The bugs that let a user of an earlier epoch run.
+    pub const OF_PROMISES: [Self; 11] = [
+        Self::OpensWithoutWaiting,
+        Self::ForgetsPromisesAtStart,
+        Self::NeedsNoPromiseOfProposed,
+        Self::NeedsOnePromise,
+        Self::NeedsNoPromiseDuringDrop,
+        Self::PromisesToLowerEpoch,
+        Self::CountsPromiseFromArrival,
+        Self::IgnoresClockRates,
+        Self::AddsWithShortPromise,
+        Self::ThawsByOneVolume,
+        Self::RunsWithoutLeader,
+    ];
+    /// The bugs that leave different chunks with one stamp.
+    pub const OF_STAMPS: [Self; 5] = [
+        Self::WritesBeforeClearing,
+        Self::StampsBeforeSync,
+        Self::JoiningCopyTakesStamps,
+        Self::TrustsUnsyncedClear,
+        Self::KeepsStampsAfterError,
     ];
 }
 

@@ -41,6 +41,8 @@ pub(crate) fn accepts(local: &LocalCopy, hello: &Hello) -> bool {
 impl Replica {
     /// Follows a new stream. The caller has closed the old one, whose writes are finished and synced before the answer.
     pub fn greet(local: &mut LocalCopy, link: LinkId, hello: Hello) -> Self {
+        local.clear_doubted_stamps();
+        local.header.promise_ms = local.header.promise_ms.max(hello.promise_ms);
         if hello.epoch > local.header.epoch {
             local.header.epoch = hello.epoch;
             local.header.writer = Some(hello.writer);
@@ -99,6 +101,19 @@ impl Replica {
                     .disk
                     .push(DiskTask::Reserve(size_bytes), Then::Grown(Some(self.link)));
             }
+            (Stage::Joining, Message::ListStamps(chunks)) => {
+                let stamps = chunks.map(|chunk| local.stamps.get(chunk)).collect();
+                local.disk.push_step(Then::Answer(self.link, Message::Stamps(stamps)));
+            }
+            (stage, Message::Stamp(runs)) if stage == Stage::Whole || is_planted(Bug::JoiningCopyTakesStamps) => {
+                let chunks = local.header.size_bytes / local.settings.chunk_bytes;
+                // An engine of 0.8.0 would write beneath the stamps, so the header has to keep it out.
+                if local.header.promise_ms.is_none() || runs.iter().any(|run| run.chunks.end > chunks) {
+                    return Err(Violation);
+                }
+                local.stamp(runs);
+            }
+            (Stage::Whole, Message::Release) => local.promises.release(self.epoch),
             (Stage::Whole, Message::Seal) => {
                 self.stage = Stage::Sealed;
                 local.header.token = local.position;
@@ -139,7 +154,7 @@ impl Replica {
 fn apply(local: &mut LocalCopy, write: ImageWrite) -> Result<(), Violation> {
     check_bounds(local, write.extent())?;
     let keeps_undo = matches!(local.header.state, CopyState::Joining { undo_epoch: Some(_) });
-    local.disk.push_write(write, keeps_undo, Then::Nothing);
+    local.write(write, keeps_undo, Then::Nothing);
     Ok(())
 }
 

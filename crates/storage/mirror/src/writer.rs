@@ -7,18 +7,23 @@ mod changes;
 mod growth;
 mod membership;
 mod peer;
+mod promises;
 mod resync;
+mod stamping;
 
 use std::collections::{BTreeMap, VecDeque};
 
 use self::peer::{Peer, Stage, Stream};
+use self::promises::Asking;
 use self::resync::{Pace, Resync};
+use self::stamping::Stamping;
 use crate::disk::{DiskAnswer, DiskTask, Then, WriterStep};
 use crate::header::{CopyState, StreamPosition};
 use crate::ids::CopyId;
 use crate::local::{LocalCopy, Output};
 use crate::message::{Digest, Extent, ImageWrite, LinkId, Message, RequestId};
 use crate::planted::{Bug, is_planted};
+use crate::promise::UserDeadline;
 use crate::record::{Change, Members};
 use crate::report::{CopyRole, ResyncProgress};
 
@@ -26,7 +31,7 @@ use crate::report::{CopyRole, ResyncProgress};
 enum Phase {
     /// The disk finishes old writes, and stores the epoch.
     TakingOver,
-    /// The writer waits for the tokens of the other members, until this time at most.
+    /// The writer waits for the tokens of the other members, until this time at most, and for the end of its own promises.
     Matching {
         until_ms: u64,
     },
@@ -65,16 +70,24 @@ pub(crate) struct Writer {
     pace: Pace,
     reserve_at_ms: Option<u64>,
     should_close: bool,
+    /// The clean stop has found no users.
+    is_unused: bool,
+    /// None in an epoch of the protocol of 0.8.0, as is `stamping`.
+    asking: Option<Asking>,
+    stamping: Option<Stamping>,
 }
 
 impl Writer {
     /// Takes over in the epoch of the record (rule 4). The caller has checked the copy and closed the old stream.
     pub fn take_over(local: &mut LocalCopy) -> Self {
-        let epoch = local.record.epoch;
+        let (epoch, promise_ms) = (local.record.epoch, local.record.promise_ms);
         if !local.header.state.is_whole() {
+            // Formatting and undoing change the image past `LocalCopy::write`.
+            local.stamps.doubt();
             // A store that has reported a failure may still have marked the image as whole.
             local.store(Then::Nothing);
         }
+        local.clear_doubted_stamps();
         local.reserve(local.record.size_bytes);
         match local.header.state {
             CopyState::Blank => local
@@ -85,6 +98,7 @@ impl Writer {
         }
         let header = &mut local.header;
         (header.epoch, header.writer, header.state) = (epoch, Some(header.copy), CopyState::Whole { epoch });
+        header.promise_ms = header.promise_ms.max(promise_ms);
         header.members.clone_from(&local.record.in_sync);
         header.members.insert(header.copy, header.image);
         (local.position, local.has_no_room_for_undo) = (header.token, false);
@@ -107,12 +121,26 @@ impl Writer {
             pace: Pace::default(),
             reserve_at_ms: None,
             should_close: false,
+            is_unused: false,
+            asking: promise_ms.map(Asking::new),
+            stamping: promise_ms.map(|_| Stamping::new(local)),
         }
     }
 
     /// Returns true if it accepts writes and flushes.
     pub fn is_open(&self) -> bool {
-        self.phase == Phase::Open && !self.should_close
+        self.is_serving() && !self.should_close
+    }
+
+    fn is_serving(&self) -> bool {
+        self.phase == Phase::Open
+    }
+
+    pub fn user_deadline(&self) -> UserDeadline {
+        UserDeadline {
+            epoch: self.epoch,
+            until_ms: self.asking.as_ref().map_or(u64::MAX, |asking| asking.deadline_ms),
+        }
     }
 
     pub fn role(&self, local: &LocalCopy) -> CopyRole {
@@ -152,7 +180,8 @@ impl Writer {
     }
 
     /// Begins a clean stop. Returns false if there is nothing to close, because the epoch has not opened.
-    pub fn close(&mut self) -> bool {
+    pub fn close(&mut self, has_users: bool) -> bool {
+        self.is_unused |= !has_users;
         self.should_close = true;
         matches!(self.phase, Phase::Open | Phase::Sealing { .. })
     }
@@ -165,7 +194,14 @@ impl Writer {
 
     /// Closes all streams, and fails every unanswered request.
     pub fn end(mut self, local: &mut LocalCopy) {
-        self.peers.values_mut().for_each(|peer| peer.disconnect(local));
+        if let Some(asking) = self.asking.filter(|_| !self.is_unused) {
+            // Its own next epoch has to wait for these users too.
+            local.promises.bind(asking.deadline_ms + asking.term.margin_ms());
+        }
+        for peer in self.peers.values_mut() {
+            peer.disconnect(local);
+            peer.promises.hang_up(local);
+        }
         let waiting = self.waiting.into_iter().map(|(request, _)| request);
         let flushes = self.flushes.into_iter().map(|(request, _)| request);
         local
@@ -208,12 +244,19 @@ impl Writer {
     pub fn receive(&mut self, local: &mut LocalCopy, link: LinkId, message: Message) {
         if let Some(peer) = self.peer_on(link) {
             peer.receive(local, message);
+        } else if let Some(asking) = &self.asking
+            && let Some(peer) = self.peers.values_mut().find(|peer| peer.promises.is_on(link))
+        {
+            peer.promises.receive(local, message, asking.term);
         }
     }
 
     pub fn disconnected(&mut self, local: &mut LocalCopy, link: LinkId) {
         if let Some(peer) = self.peer_on(link) {
+            peer.promises.has_hung_up |= peer.stage() >= Some(Stage::Greeted);
             peer.disconnect(local);
+        } else if let Some(peer) = self.peers.values_mut().find(|peer| peer.promises.is_on(link)) {
+            peer.promises.hang_up(local);
         }
     }
 
@@ -223,7 +266,14 @@ impl Writer {
         match (step, answer) {
             (WriterStep::EpochStored, _) => {
                 let can_match = self.token.is_some() || is_planted(Bug::KeepsMembersAfterCrash);
-                let until_ms = now_ms + if can_match { settings.patience_ms } else { 0 };
+                // With stamps, a member that is left out costs only a short resync.
+                let wait_ms = self.asking.as_ref().map_or(u64::MAX, |asking| asking.term.wait_ms());
+                let until_ms = now_ms
+                    + if can_match {
+                        settings.patience_ms.min(wait_ms)
+                    } else {
+                        0
+                    };
                 self.phase = Phase::Matching { until_ms };
             }
             (WriterStep::Written(request), _) => {
@@ -257,7 +307,11 @@ impl Writer {
             return;
         }
         self.tend_streams(local);
-        if let Phase::Matching { until_ms } = self.phase {
+        if self.may_dial() {
+            self.ask_for_promises(local);
+        }
+        let is_free = local.promises.bound_until_ms <= local.now_ms || is_planted(Bug::OpensWithoutWaiting);
+        if is_free && let Phase::Matching { until_ms } = self.phase {
             let has_answered = |(copy, peer): (&CopyId, &Peer)| {
                 let is_awaited = local.record.in_sync.contains_key(copy) && !local.without_address.contains(copy);
                 !is_awaited || peer.stage() == Some(Stage::Greeted)
@@ -287,6 +341,7 @@ impl Writer {
             self.peers.entry(*copy).or_default();
         }
         let may_dial = self.may_dial();
+        let promise_ms = self.asking.as_ref().map(|asking| asking.term.0);
         self.peers.retain(|copy, peer| {
             let is_placed = local.record.copies.contains(copy);
             // It joined while the proposal of a larger size was on its way.
@@ -294,9 +349,12 @@ impl Writer {
             if !is_placed || peer.stream_from(Stage::Joining).is_some_and(is_too_small) {
                 peer.disconnect(local);
             }
+            if !is_placed {
+                peer.promises.hang_up(local);
+            }
             peer.check_patience(local);
             if is_placed && may_dial && peer.stream.is_none() && peer.dial_at_ms <= local.now_ms {
-                peer.dial(local, *copy);
+                peer.dial(local, *copy, promise_ms);
             }
             is_placed
         });
@@ -308,13 +366,22 @@ impl Writer {
 
     fn serve(&mut self, local: &mut LocalCopy) {
         self.start_greeted(local);
+        let mut differing = Vec::new();
         for (copy, peer) in &mut self.peers {
-            peer.continue_resync(local, *copy, &mut self.pace, self.sequence);
+            differing.extend(peer.continue_resync(local, *copy, &mut self.pace, self.sequence));
+        }
+        for chunk in differing {
+            self.stamp_apart(local, chunk);
         }
         self.start_writes(local);
+        if self.disconnect_silent(local) {
+            self.start_writes(local);
+        }
+        self.stamp_due_chunks(local, false);
         self.announce_members(local);
         let of_size = self.change_of_size(local);
         self.change = self.change_of_members(local).or(of_size);
+        self.renew_deadline(local);
         if has_min_copies(local) {
             let durable = self.durable_everywhere(local);
             while let Some((request, _)) = self.flushes.pop_front_if(|(_, sequence)| *sequence <= durable) {
@@ -359,9 +426,12 @@ impl Writer {
                     stream.send_data(local, extent.length, Message::Write { sequence, write });
                 }
             }
+            if let Some(stamping) = &mut self.stamping {
+                stamping.note_write(local, extent, sequence);
+            }
             self.writing.push_back(request);
             let then = Then::Writer(self.epoch, WriterStep::Written(request));
-            local.disk.push_write(write, false, then);
+            local.write(write, false, then);
         }
     }
 
@@ -377,9 +447,11 @@ impl Writer {
 
     /// Has every whole copy store the same token (rule 8).
     fn seal(&mut self, local: &mut LocalCopy) {
+        self.stamp_due_chunks(local, true);
+        let releases = self.asking.is_some() && self.is_unused;
         for peer in self.peers.values_mut() {
             match peer.stream_from(Stage::Finishing) {
-                Some(stream) => stream.seal(local),
+                Some(stream) => stream.seal(local, releases),
                 None => peer.disconnect(local),
             }
         }
@@ -401,12 +473,19 @@ impl Writer {
             ],
             None => [self.may_dial().then_some(peer.dial_at_ms), None],
         };
+        let bound_until_ms = local.promises.bound_until_ms;
         let of_phase = match self.phase {
-            Phase::Matching { until_ms } => Some(until_ms),
-            Phase::Open => self.reserve_at_ms,
-            _ => None,
+            Phase::Matching { .. } if bound_until_ms > local.now_ms => [Some(bound_until_ms), None],
+            Phase::Matching { until_ms } => [Some(until_ms), None],
+            Phase::Open => [
+                self.reserve_at_ms,
+                self.stamping.as_ref().and_then(|stamping| stamping.due_ms(local)),
+            ],
+            _ => [None, None],
         };
-        self.peers.values().flat_map(of_peer).chain([of_phase]).flatten().min()
+        let of_promises = self.next_asking_ms(local).filter(|_| self.may_dial());
+        let all = self.peers.values().flat_map(of_peer).chain(of_phase);
+        all.chain([of_promises]).flatten().min()
     }
 }
 

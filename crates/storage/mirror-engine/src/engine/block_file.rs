@@ -240,12 +240,8 @@ impl Filesystem for BlockFile {
         reply: ReplyData,
     ) {
         let length = u64::from(size);
-        match self
-            .engine
-            .image
-            .read(Extent { offset, length })
-            .doing("read the image")
-        {
+        let read = || self.engine.image.read(Extent { offset, length });
+        match self.engine.watching_disk(read).doing("read the image") {
             // Checked after the read, because another writer may have begun to overwrite the image.
             _ if !self.is_current() => reply.error(Errno::EIO),
             Ok(bytes) => reply.data(&bytes),

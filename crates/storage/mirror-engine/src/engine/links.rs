@@ -16,8 +16,9 @@ use rustix::net::sockopt;
 use super::{DiskWork, Engine, State, spawn};
 use crate::control::{EngineOrders, EnginePeer};
 use crate::error::Doing as _;
+use crate::isolation::set_urgent;
 use crate::tls::{TlsIdentity, TlsLink, TlsWriter};
-use crate::wire;
+use crate::wire::{self, WireVersion};
 
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(3);
 /// The most connections whose other side is not yet known.
@@ -91,15 +92,27 @@ fn bind(address: IpAddr, ports: &RangeInclusive<u16>, former: u16) -> io::Result
 
 fn tune(socket: &TcpStream) -> io::Result<()> {
     socket.set_nodelay(true)?;
+    // A lost question for a promise is repeated at even intervals, so a short outage is not followed by a long pause.
+    let _ = sockopt::set_tcp_thin_linear_timeouts(socket, true);
     sockopt::set_socket_keepalive(socket, true)?;
     sockopt::set_tcp_keepidle(socket, KEEPALIVE_IDLE)?;
     sockopt::set_tcp_keepintvl(socket, KEEPALIVE_INTERVAL)?;
     Ok(sockopt::set_tcp_keepcnt(socket, KEEPALIVE_PROBES)?)
 }
 
+/// Raises the priority of a connection's thread once a message shows that the connection is for promises.
+fn prioritize(message: &Message, is_urgent: &mut bool) {
+    if !*is_urgent && matches!(message, Message::Ask(_) | Message::Promise { .. }) {
+        *is_urgent = true;
+        set_urgent(true);
+    }
+}
+
 /// Sends messages until the link is dropped. Those that are queued together share packets.
 fn send_all(mut writer: TlsWriter, messages: &Receiver<Message>) -> io::Result<()> {
+    let mut is_urgent = false;
     while let Ok(first) = messages.recv() {
+        prioritize(&first, &mut is_urgent);
         for message in [first].into_iter().chain(messages.try_iter()) {
             let (head, data) = wire::encode(&message)?;
             writer.write(&head)?;
@@ -217,9 +230,11 @@ impl Engine {
     }
 
     fn connect(&self, link: LinkId, copy: CopyId) -> io::Result<TlsLink> {
-        let (identity, peer) = {
-            let network = &self.state.lock().network;
-            (network.identity()?, network.peers.get(&copy).copied())
+        let (identity, peer, version) = {
+            let State { network, machine, .. } = &*self.state.lock();
+            let promise_ms = machine.record().promise_ms;
+            let version = promise_ms.map_or(WireVersion::First, |_| WireVersion::WithPromises);
+            (network.identity()?, network.peers.get(&copy).copied(), version)
         };
         let Some(EnginePeer {
             public_key,
@@ -239,7 +254,7 @@ impl Engine {
                 .get_mut(&link)
                 .ok_or(io::ErrorKind::TimedOut)?
                 .socket = Some(handle);
-            let tls = identity.connect(socket)?;
+            let tls = identity.connect(socket, version)?;
             let is_expected = tls.peer_key == public_key;
             is_expected
                 .then_some(tls)
@@ -271,8 +286,10 @@ impl Engine {
             drop(send_all(writer, &messages));
             engine.disconnect(link);
         })?;
+        let mut is_urgent = false;
         loop {
             let message = wire::decode(&mut reader)?;
+            prioritize(&message, &mut is_urgent);
             let mut state = self.state.lock();
             let is_sender = |copy| {
                 state
@@ -284,6 +301,7 @@ impl Engine {
             let work = match &message {
                 _ if !state.network.links.contains_key(&link) => return Ok(()),
                 Message::Hello(hello) if !is_sender(&hello.writer) => return Ok(()),
+                Message::Ask(request) if !is_sender(&request.writer) => return Ok(()),
                 Message::Write { write, .. } => DiskWork::for_write(write.data.len()),
                 Message::Flush => DiskWork::Inline,
                 _ => DiskWork::Background,

@@ -82,6 +82,19 @@ impl Engine {
         self.status_changed.notify_all();
     }
 
+    /// A resync may have repaired a difference without reading everything, so only a new comparison can tell.
+    pub(super) fn note_resync(&self, state: &mut State, copy: CopyId, sent_bytes: u64) {
+        state.resync_sent_bytes += sent_bytes;
+        if let Some(last) = state
+            .notes
+            .comparisons
+            .get_mut(&copy)
+            .filter(|last| last.differing_bytes > 0)
+        {
+            last.at_s = 0;
+        }
+    }
+
     /// Starts the comparisons that are due, and stores the notes when they have changed.
     pub(super) fn keep_notes(self: Arc<Self>, changed: &Receiver<()>) {
         let mut stored = Notes::read(&self.folder);

@@ -11,7 +11,7 @@ use revoada_mirror::{CopyRole, Input};
 use revoada_system::unix_socket::ShortSocketPath;
 use rustix::fs::FlockOperation;
 
-use super::{DiskWork, Engine, State, spawn};
+use super::{DiskWork, Engine, State, now_ms, spawn};
 use crate::control::{self, ANSWER_TIME_MAX, Answer, Request, WATCH_TIME_MAX};
 use crate::error::Doing as _;
 use crate::system::StopSignals;
@@ -82,29 +82,37 @@ fn start(folder: &Path, isolate: fn(&Path) -> io::Result<()>) -> io::Result<(Arc
     // A folder needs a block, which a full disk would lack when this copy has to take over.
     drop(fs::create_dir(folder.join(folder::MOUNT)));
     let engine = Engine::start(&folder, *orders)?;
-    let socket = folder.join(folder::SOCKET);
-    drop(fs::remove_file(&socket));
-    let listener = UnixListener::bind(ShortSocketPath::of(&socket)?.path()).doing("create the engine's socket")?;
-    let accepting = engine.clone();
-    spawn("mirror-control", move || {
-        for stream in listener.incoming() {
-            let engine = accepting.clone();
-            if stream
-                .and_then(|stream| spawn("mirror-request", move || drop(engine.serve_request(&stream))))
-                .is_err()
-            {
-                std::thread::sleep(ACCEPT_PAUSE);
-            }
-        }
+    let [for_guards, for_node] = std::array::from_fn(|_| engine.clone());
+    listen("mirror-guards", &folder.join(folder::DEADLINES), move |stream| {
+        for_guards.state.lock().guards.add(stream);
+        Ok(())
+    })?;
+    listen("mirror-control", &folder.join(folder::SOCKET), move |stream| {
+        let engine = for_node.clone();
+        spawn("mirror-request", move || drop(engine.serve_request(&stream)))
     })?;
     Ok((engine, lock))
 }
 
+/// Starts a thread that accepts the connections of this process's own user.
+fn listen(name: &str, socket: &Path, serve: impl Fn(UnixStream) -> io::Result<()> + Send + 'static) -> io::Result<()> {
+    drop(fs::remove_file(socket));
+    let listener = UnixListener::bind(ShortSocketPath::of(socket)?.path()).doing("create the engine's socket")?;
+    let admit = move |stream: UnixStream| {
+        let is_own = rustix::net::sockopt::socket_peercred(&stream)?.uid == rustix::process::geteuid();
+        if is_own { serve(stream) } else { Ok(()) }
+    };
+    spawn(name, move || {
+        for stream in listener.incoming() {
+            if stream.and_then(&admit).is_err() {
+                std::thread::sleep(ACCEPT_PAUSE);
+            }
+        }
+    })
+}
+
 impl Engine {
     fn serve_request(self: &Arc<Self>, mut stream: &UnixStream) -> io::Result<()> {
-        if rustix::net::sockopt::socket_peercred(stream)?.uid != rustix::process::geteuid() {
-            return Ok(());
-        }
         stream.set_read_timeout(Some(ANSWER_TIME_MAX))?;
         let request = control::read(stream);
         let should_exit = matches!(request, Ok(Request::Stop));
@@ -120,7 +128,7 @@ impl Engine {
         let mut state = self.state.lock();
         match result {
             Ok(()) => Answer::Done {
-                status: Box::new(state.status().clone()),
+                status: Box::new(state.status(&self.disk_watch).clone()),
                 size_bytes: state.machine.record().size_bytes,
             },
             Err(error) => Answer::Failed(error.to_string()),
@@ -158,7 +166,7 @@ impl Engine {
         // The node asks again at once after each answer, so progress must not end the wait at once.
         let is_progress_only = |state: &mut State| {
             let before = state.status.clone();
-            let mut after = state.status().clone();
+            let mut after = state.status(&self.disk_watch).clone();
             (after.serial, after.report.resyncs) = (before.serial, before.report.resyncs.clone());
             before.serial == serial && before == after
         };
@@ -166,13 +174,19 @@ impl Engine {
         while is_unchanged && Instant::now() < deadline {
             let record = state.machine.record();
             let may_resync = state.machine.open_epoch().is_some() && record.in_sync.len() < record.copies.len();
-            let until = if may_resync {
-                Instant::now() + PROGRESS_INTERVAL
-            } else {
-                deadline
+            let now_ms = now_ms();
+            let stall = match self.disk_watch.stalls_at_ms(now_ms).saturating_sub(now_ms) {
+                0 if state.status.report.is_disk_stalled => WATCH_TIME_MAX,
+                left_ms => Duration::from_millis(left_ms),
             };
-            self.status_changed.wait_until(&mut state, until);
-            is_unchanged = state.status().serial == serial;
+            let pause = if may_resync {
+                stall.min(PROGRESS_INTERVAL)
+            } else {
+                stall
+            };
+            self.status_changed
+                .wait_until(&mut state, deadline.min(Instant::now() + pause));
+            is_unchanged = state.status(&self.disk_watch).serial == serial;
         }
     }
 
@@ -185,7 +199,8 @@ impl Engine {
     fn close(self: &Arc<Self>) {
         let _mounting = self.mounting.lock();
         self.wait_until(RELEASE_TIME_MAX, |state| !is_in_use(state));
-        self.handle(Input::Close, DiskWork::Background);
+        let has_users = is_in_use(&self.state.lock());
+        self.handle(Input::Close { has_users }, DiskWork::Background);
         self.wait_until(SEAL_TIME_MAX, |state| state.machine.role() != CopyRole::Closing);
         self.handle(Input::Abort, DiskWork::Background);
         self.remove_session();

@@ -55,7 +55,7 @@ impl Image {
         Ok(self.0.metadata()?.len())
     }
 
-    fn read_blocks(&self, blocks: Extent) -> io::Result<Buffer> {
+    pub(super) fn read_blocks(&self, blocks: Extent) -> io::Result<Buffer> {
         let mut buffer = Buffer::new(blocks.length as usize);
         self.0.read_exact_at(&mut buffer, blocks.offset)?;
         Ok(buffer)

@@ -1,7 +1,7 @@
 use std::fs::{self, File};
 
 use bytes::Bytes;
-use revoada_mirror::{Digest, Extent, ImageWrite, VolumeId};
+use revoada_mirror::{Digest, Extent, ImageWrite, StampRun, VolumeId};
 
 use super::*;
 
@@ -95,4 +95,27 @@ fn a_size_that_does_not_fit_is_refused_before_the_disk_fills() {
         "{error}"
     );
     assert_eq!(store.image.size_bytes().unwrap(), SIZE_BYTES);
+}
+
+#[test]
+fn stamps_outlive_the_process_but_not_beside_a_header_of_the_first_format() {
+    let folder = tempfile::tempdir().unwrap();
+    let (mut store, mut header) = open(folder.path()).unwrap();
+    let stamp = DiskTask::Stamp(vec![StampRun { chunks: 0..4, stamp: 7 }]);
+    store.perform(&DiskTask::Reserve(4 << 20)).unwrap();
+    store.perform(&stamp).unwrap();
+    assert_eq!(open(folder.path()).unwrap().0.read_stamps().unwrap(), [0_u64; 0]);
+
+    let (mut store, _) = open(folder.path()).unwrap();
+    header.promise_ms = Some(1_500);
+    let clear = DiskTask::ClearStamps(vec![1..2, 3..u64::MAX]);
+    for task in [&DiskTask::Store(header), &clear, &stamp, &clear] {
+        store.perform(task).unwrap();
+    }
+    assert_eq!(
+        open(folder.path()).unwrap().0.read_stamps().unwrap()[..5],
+        [7, 0, 7, 0, 0]
+    );
+    let bytes = fs::read(folder.path().join("stamps")).unwrap();
+    assert_eq!((bytes.len(), &bytes[..8]), (4096, &[0, 0, 0, 0, 0, 0, 0, 7][..]));
 }

@@ -9,7 +9,7 @@ use crate::message::Extent;
 pub(super) struct RangeSet(BTreeMap<u64, u64>);
 
 impl RangeSet {
-    fn insert(&mut self, range: u64) {
+    pub fn insert(&mut self, range: u64) {
         *self.0.entry(range / 64).or_default() |= 1 << (range % 64);
     }
 
@@ -18,7 +18,7 @@ impl RangeSet {
         Some(word * 64 + u64::from(bits.trailing_zeros()))
     }
 
-    fn pop_first(&mut self) -> Option<u64> {
+    pub fn pop_first(&mut self) -> Option<u64> {
         let first = self.first()?;
         let mut word = self.0.first_entry()?;
         *word.get_mut() &= !(1 << (first % 64));
@@ -70,7 +70,7 @@ impl ChangeLog {
     }
 
     pub fn record(&mut self, extent: Extent, range_bytes: u64) {
-        for range in extent.offset / range_bytes..extent.end().div_ceil(range_bytes) {
+        for range in extent.chunks(range_bytes) {
             self.latest.insert(range);
         }
     }

@@ -4,7 +4,7 @@
 //! copy that is in that record or in one of those proposals. A newer record settles them all, because each is a
 //! compare-and-set on the older version.
 
-use super::peer::Stage;
+use super::peer::{Peer, Stage};
 use crate::disk::{Then, WriterStep};
 use crate::ids::CopyId;
 use crate::local::LocalCopy;
@@ -87,6 +87,10 @@ impl Writer {
     pub(super) fn change_of_members(&mut self, local: &LocalCopy) -> Option<Change> {
         let in_sync = &local.record.in_sync;
         let mut wanted = self.members_from(local, Stage::Whole);
+        wanted.retain(|copy, image| {
+            !self.is_silent(local, *copy)
+                && (self.may_be_member(local, *copy) || self.has_promised_enough(*copy, *image))
+        });
         let mut streams = self.peers.values().filter_map(|peer| peer.stream.as_ref());
         if self.unstored_members > 0 || !streams.all(|stream| stream.has_stored_members()) {
             wanted.retain(|copy, _| self.may_be_member(local, *copy));
@@ -94,9 +98,8 @@ impl Writer {
         if wanted.len() < local.record.min_copies as usize {
             // Flushes wait either way. A member that stays can still take over; one that returns has to leave and join.
             let is_absent = |copy: &CopyId| {
-                self.peers
-                    .get(copy)
-                    .is_some_and(|peer| peer.stage() < Some(Stage::Greeted))
+                let has_returned = |peer: &Peer| peer.stage() == Some(Stage::Greeted);
+                !self.peers.get(copy).is_none_or(has_returned)
             };
             wanted.extend(in_sync.iter().filter(|(copy, _)| is_absent(copy)));
         }

@@ -5,7 +5,9 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 
 use super::changes::ChangeLog;
+use super::promises::PeerPromises;
 use super::resync::{Pace, Piece, Resync};
+use super::stamping::share_stamps;
 use crate::disk::{DiskTask, Then, WriterStep};
 use crate::header::StreamPosition;
 use crate::ids::{CopyId, ImageId};
@@ -40,6 +42,7 @@ enum Question {
     Ping,
     Members,
     Hash,
+    Stamps,
     Seal,
 }
 
@@ -53,6 +56,8 @@ pub(super) struct Stream {
     /// The copy's position when it answered the greeting.
     pub position: Option<StreamPosition>,
     pub resync: Option<Resync>,
+    /// The copy has been asked for a promise since it answered the greeting.
+    pub is_asked: bool,
     /// The open questions, each with the bytes that were sent between it and the one before.
     questions: VecDeque<(Question, u64)>,
     /// The time of the last answer, or of the first question after it.
@@ -95,8 +100,11 @@ impl Stream {
             .all(|(question, _)| *question != Question::Members)
     }
 
-    pub fn seal(&mut self, local: &mut LocalCopy) {
+    pub fn seal(&mut self, local: &mut LocalCopy, releases: bool) {
         self.resync = None;
+        if releases {
+            local.send(self.link, Message::Release);
+        }
         self.ask(local, Question::Seal, Message::Seal);
     }
 
@@ -128,6 +136,7 @@ pub(super) struct Peer {
     pub durable: u64,
     /// Kept from the moment at which the copy is whole, also while it is absent.
     pub changes: Option<ChangeLog>,
+    pub promises: PeerPromises,
     pub dial_at_ms: u64,
     /// The timeouts of its streams in a row.
     timeouts: u32,
@@ -143,7 +152,7 @@ impl Peer {
         self.stream.as_mut().filter(|stream| stream.stage >= stage)
     }
 
-    pub fn dial(&mut self, local: &mut LocalCopy, to: CopyId) {
+    pub fn dial(&mut self, local: &mut LocalCopy, to: CopyId, promise_ms: Option<u64>) {
         let link = local.new_link();
         local.outputs.push_back(Output::Dial(link, to));
         let hello = Hello {
@@ -152,6 +161,7 @@ impl Peer {
             to,
             epoch: local.header.epoch,
             members: local.header.members.clone(),
+            promise_ms,
         };
         let stream = self.stream.insert(Stream {
             link,
@@ -160,6 +170,7 @@ impl Peer {
             size_bytes: 0,
             position: None,
             resync: None,
+            is_asked: false,
             questions: VecDeque::new(),
             progress_at_ms: 0,
             unanswered_bytes: 0,
@@ -197,7 +208,7 @@ impl Peer {
     /// Continues with a member that is identical at the start of the epoch.
     pub fn keep(&mut self, local: &mut LocalCopy) {
         let Some(stream) = &mut self.stream else { return };
-        stream.stage = Stage::Whole;
+        (stream.stage, self.promises.has_hung_up) = (Stage::Whole, false);
         local.send(stream.link, Message::Keep);
         self.changes = Some(ChangeLog::since(0));
     }
@@ -210,11 +221,12 @@ impl Peer {
         let changes = self.changes.take().zip(position);
         stream.resync = Some(match changes.and_then(|(log, at)| log.missed_after(at.sequence)) {
             Some(ranges) => Resync::of_ranges(ranges, local.settings.range_bytes),
+            None if local.record.promise_ms.is_some() => Resync::by_stamps(size_bytes),
             None => Resync::comparison(size_bytes, true),
         });
         stream.stage = Stage::Joining;
         stream.size_bytes = stream.size_bytes.max(size_bytes);
-        self.durable = 0;
+        (self.durable, self.promises.has_hung_up) = (0, false);
         local.send(stream.link, Message::Join { size_bytes });
     }
 
@@ -232,12 +244,14 @@ impl Peer {
     }
 
     /// Continues a resync or a comparison as far as the limits allow. `sequence` is the number of writes so far.
-    pub fn continue_resync(&mut self, local: &mut LocalCopy, copy: CopyId, pace: &mut Pace, sequence: u64) {
-        let Some(stream) = &mut self.stream else { return };
+    /// Returns the chunks that the periodic comparison has just found to differ.
+    pub fn continue_resync(&mut self, local: &mut LocalCopy, copy: CopyId, pace: &mut Pace, sequence: u64) -> Vec<u64> {
+        let Some(stream) = &mut self.stream else {
+            return Vec::new();
+        };
         let link = stream.link;
-        if let Some(resync) = &mut stream.resync {
-            resync.compare(local, link);
-        }
+        let differing = stream.resync.as_mut().map(|resync| resync.compare(local, link));
+        let differing = differing.unwrap_or_default();
         while stream.can_resync(local)
             && pace.next_at_ms() <= local.now_ms
             && let Some(resync) = &mut stream.resync
@@ -245,6 +259,7 @@ impl Peer {
         {
             match piece {
                 Piece::Send(extent) => resync.read(local, link, extent),
+                Piece::ListStamps(chunks) => stream.ask(local, Question::Stamps, Message::ListStamps(chunks)),
                 Piece::Compare(extent) => {
                     let then = Then::Writer(local.header.epoch, WriterStep::Hashed(link, extent));
                     local.disk.push(DiskTask::Hash(extent), then);
@@ -253,7 +268,7 @@ impl Peer {
             }
         }
         let Some(resync) = stream.resync.take_if(|resync| resync.is_done()) else {
-            return;
+            return differing;
         };
         if resync.is_comparison() {
             let differing_bytes = resync.differing_bytes;
@@ -261,11 +276,15 @@ impl Peer {
         }
         if resync.repairs {
             let sent_bytes = resync.progress.sent_bytes;
-            local.outputs.push_back(Output::Resynced { sent_bytes });
+            local.outputs.push_back(Output::Resynced { copy, sent_bytes });
             (stream.stage, stream.marked) = (Stage::Finishing, sequence);
             self.changes = Some(ChangeLog::since(sequence));
             stream.ask(local, Question::Whole { sequence }, Message::Whole { sequence });
+            if local.record.promise_ms.is_some() {
+                share_stamps(local, stream);
+            }
         }
+        differing
     }
 
     /// Handles an answer. One that does not fit the oldest question ends the stream.
@@ -305,6 +324,11 @@ impl Peer {
             (Question::Hash, Message::Digest(digest)) => {
                 if let Some(resync) = &mut stream.resync {
                     resync.push_theirs(digest);
+                }
+            }
+            (Question::Stamps, Message::Stamps(stamps)) => {
+                if let Some(resync) = &mut stream.resync {
+                    resync.push_stamps(local, &stamps);
                 }
             }
             (Question::Ping | Question::Members | Question::Seal, Message::Done) => {}

@@ -3,8 +3,11 @@
 //! The question for a hash enters the writer's own disk queue and the copy's stream between the same two writes. So both
 //! hash the same moment, and later writes keep equal chunks equal. A repair is read first and sent later. Writes to its
 //! range wait in between, because the repair would otherwise undo them on the copy.
+//!
+//! Stamps need no such moment. A joining copy takes none, and a write since its answer has changed the writer's stamp.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use super::changes::RangeSet;
 use crate::disk::{DiskTask, Then, WriterStep};
@@ -38,12 +41,21 @@ impl Pace {
 enum Plan {
     /// Compares every chunk from this offset on.
     Compare { offset: u64 },
+    /// Asks for the copy's stamps part by part, and compares the chunks whose stamps are not the writer's.
+    CompareByStamps {
+        /// The chunks of the last question; empty once it is answered.
+        asked: Range<u64>,
+        /// The bytes that no question has covered yet.
+        unasked_bytes: u64,
+        doubtful: RangeSet,
+    },
     /// Sends these ranges without a comparison.
     Send(RangeSet),
 }
 
 /// The next piece of a resync.
 pub(super) enum Piece {
+    ListStamps(Range<u64>),
     Compare(Extent),
     Send(Extent),
 }
@@ -84,18 +96,37 @@ impl Resync {
         Self::new(Plan::Compare { offset: 0 }, repairs, size_bytes)
     }
 
+    pub fn by_stamps(size_bytes: u64) -> Self {
+        let plan = Plan::CompareByStamps {
+            asked: 0..0,
+            unasked_bytes: size_bytes,
+            doubtful: RangeSet::default(),
+        };
+        Self::new(plan, true, size_bytes)
+    }
+
     pub fn of_ranges(ranges: RangeSet, range_bytes: u64) -> Self {
         let total_bytes = ranges.len() * range_bytes;
         Self::new(Plan::Send(ranges), true, total_bytes)
     }
 
+    /// Returns true if it reads the whole volume.
     pub fn is_comparison(&self) -> bool {
         matches!(self.plan, Plan::Compare { .. })
+    }
+
+    fn awaits_stamps(&self) -> bool {
+        matches!(&self.plan, Plan::CompareByStamps { asked, .. } if !asked.is_empty())
     }
 
     fn has_pieces(&self) -> bool {
         match &self.plan {
             Plan::Compare { offset } => *offset < self.progress.total_bytes,
+            Plan::CompareByStamps {
+                unasked_bytes,
+                doubtful,
+                ..
+            } => !self.awaits_stamps() && (*unasked_bytes > 0 || !doubtful.is_empty()),
             Plan::Send(ranges) => !ranges.is_empty(),
         }
     }
@@ -105,7 +136,7 @@ impl Resync {
     }
 
     pub fn is_done(&self) -> bool {
-        !self.has_pieces() && self.comparing == 0 && self.reading.is_empty()
+        !self.has_pieces() && !self.awaits_stamps() && self.comparing == 0 && self.reading.is_empty()
     }
 
     /// Returns true if writes to this range have to wait.
@@ -114,21 +145,37 @@ impl Resync {
     }
 
     pub fn next_piece(&mut self, local: &LocalCopy) -> Option<Piece> {
-        let settings = &local.settings;
-        match &mut self.plan {
-            Plan::Compare { offset } => {
-                let length = settings.chunk_bytes.min(self.progress.total_bytes - *offset);
-                let extent = Extent {
-                    offset: *offset,
-                    length,
-                };
-                *offset += length;
-                self.comparing += 1;
-                Some(Piece::Compare(extent))
+        let (settings, chunk_bytes) = (&local.settings, local.settings.chunk_bytes);
+        let offset = match &mut self.plan {
+            Plan::Compare { offset } => std::mem::replace(offset, *offset + chunk_bytes),
+            Plan::CompareByStamps { doubtful, .. } if !doubtful.is_empty() => doubtful.pop_first()? * chunk_bytes,
+            Plan::CompareByStamps {
+                asked, unasked_bytes, ..
+            } => {
+                let count = settings.stamps_per_question.min(unasked_bytes.div_ceil(chunk_bytes));
+                *unasked_bytes = unasked_bytes.saturating_sub(count * chunk_bytes);
+                *asked = asked.end..asked.end + count;
+                return Some(Piece::ListStamps(asked.clone()));
             }
-            Plan::Send(ranges) => ranges
-                .pop_run(settings.range_bytes, settings.chunk_bytes)
-                .map(Piece::Send),
+            Plan::Send(ranges) => return ranges.pop_run(settings.range_bytes, chunk_bytes).map(Piece::Send),
+        };
+        let length = chunk_bytes.min(self.progress.total_bytes - offset);
+        self.comparing += 1;
+        Some(Piece::Compare(Extent { offset, length }))
+    }
+
+    /// Notes the copy's answer to the last question for stamps.
+    pub fn push_stamps(&mut self, local: &LocalCopy, stamps: &[u64]) {
+        let Plan::CompareByStamps { asked, doubtful, .. } = &mut self.plan else {
+            return;
+        };
+        for (index, chunk) in asked.enumerate() {
+            let own = local.stamps.get(chunk);
+            if own != 0 && stamps.get(index) == Some(&own) {
+                self.progress.done_bytes += local.settings.chunk_bytes;
+            } else {
+                doubtful.insert(chunk);
+            }
         }
     }
 
@@ -155,8 +202,9 @@ impl Resync {
         self.theirs.push_back(digest);
     }
 
-    /// Compares the chunks of which both digests have arrived.
-    pub fn compare(&mut self, local: &mut LocalCopy, link: LinkId) {
+    /// Compares the chunks of which both digests have arrived. Returns those that differ and are not repaired.
+    pub fn compare(&mut self, local: &mut LocalCopy, link: LinkId) -> Vec<u64> {
+        let mut differing = Vec::new();
         while !self.theirs.is_empty()
             && let Some((extent, own)) = self.own.pop_front()
         {
@@ -167,7 +215,9 @@ impl Resync {
             } else {
                 self.progress.done_bytes += extent.length;
                 self.differing_bytes += if differs { extent.length } else { 0 };
+                differing.extend(differs.then_some(extent.offset / local.settings.chunk_bytes));
             }
         }
+        differing
     }
 }
