@@ -244,6 +244,7 @@ impl Subsystem for NodeJobs {
         problems(
             jobs.unmountable_mirrors(),
             jobs.degraded_mirrors(),
+            jobs.cramped_mirrors(),
             &jobs.range_conflicts(),
         )
     }
@@ -286,7 +287,7 @@ impl Subsystem for NodeJobs {
 }
 
 /// Returns a check for each problem. Those of mirrored volumes have only a number, because every user may read them.
-fn problems(unmountable: u32, degraded: u32, range_conflicts: &[String]) -> Vec<HealthCheck> {
+fn problems(unmountable: u32, degraded: u32, cramped: u32, range_conflicts: &[String]) -> Vec<HealthCheck> {
     let failed = |detail| HealthCheck {
         name: "volumes".to_owned(),
         ok: false,
@@ -304,6 +305,13 @@ fn problems(unmountable: u32, degraded: u32, range_conflicts: &[String]) -> Vec<
             "{} too few copies in sync: `revoada volume list -A` shows the copies",
             counted(degraded.into(), "mirrored volume has", "mirrored volumes have")
         )));
+    }
+    if cramped > 0 {
+        let detail = format!(
+            "the services of {} would find no room after a failover: `revoada volume list -A` shows which",
+            counted(cramped.into(), "mirrored volume", "mirrored volumes")
+        );
+        checks.push(HealthCheck::warning("failover", &detail));
     }
     let warning = |conflict: &String| HealthCheck::warning("container-range", conflict);
     checks.extend(range_conflicts.iter().map(warning));
@@ -379,12 +387,14 @@ mod tests {
 
     #[test]
     fn no_problem_hides_another() {
-        assert!(problems(0, 0, &[]).is_empty());
-        let checks = problems(1, 2, &["a overlaps".to_owned(), "b overlaps".to_owned()]);
+        assert!(problems(0, 0, 0, &[]).is_empty());
+        let checks = problems(1, 2, 3, &["a overlaps".to_owned(), "b overlaps".to_owned()]);
         let line = |check: &HealthCheck| format!("{} {}: {}", check.name, check.ok, check.detail);
         let expected = [
             "volumes false: 1 mirrored volume cannot be mounted: `revoada volume list -A` shows why",
             "volumes false: 2 mirrored volumes have too few copies in sync: `revoada volume list -A` shows the copies",
+            "failover true: warning: the services of 3 mirrored volumes would find no room after a failover: `revoada volume \
+             list -A` shows which",
             "container-range true: warning: a overlaps",
             "container-range true: warning: b overlaps",
         ];

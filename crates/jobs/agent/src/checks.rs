@@ -1,14 +1,14 @@
 //! The services of an allocation, and their health checks.
 //!
-//! A check runs as soon as its task does, and again after short pauses until it first passes, so that a deployment does not
-//! wait a whole interval for a server that needs a moment to listen. Rejected: counting failures for `check_restart`, which
-//! those quick attempts would use up; the time for which a check has failed decides instead.
+//! A check runs as soon as its task does, and gets extra tries until it first passes. Rejected: counting failures for
+//! `check_restart`, which those tries would use up; the time for which a check has failed decides instead.
 //!
 //! The startup probe of a Pod runs until its first success. The other checks of its container begin then.
 
 mod grpc;
 mod pause_gate;
 mod probe;
+mod schedule;
 mod services;
 #[cfg(test)]
 mod tests;
@@ -19,25 +19,20 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt as _};
-use revoada_net::backoff::Backoff;
 use revoada_scheduler::{ImageCheckTiming, STARTUP_CHECK, ServiceCheck, ServiceInstance};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 pub(crate) use self::pause_gate::PauseGate;
 use self::probe::{CheckProbe, ProbeOutcome};
+use self::schedule::{NextRun, STARTING_TIME};
 use self::services::OfferedCheck;
 use crate::clock::since_epoch;
 use crate::driver::RunningTask;
+use crate::start_queue::StartQueue;
 use crate::subprocess::{self, ProgramExit};
 use crate::task::TaskContext;
 
-/// Time after a task's start in which a check that has not passed yet is repeated quickly.
-const QUICK_PERIOD: Duration = Duration::from_secs(15);
-/// The pauses between those attempts.
-const QUICK_PAUSES: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
-/// The longest pause between them in the start period of an image's check. It is Docker's default of `start_interval`.
-const START_INTERVAL: Duration = Duration::from_secs(5);
 /// The shortest interval of a check.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// The interval of a check that has none.
@@ -76,7 +71,7 @@ pub(crate) struct CheckResult {
     pub of_image: Option<ImageCheckTiming>,
     /// Its verdict.
     pub status: CheckStatus,
-    /// It does not pass, and its task has had the time to start: it has passed before, or [`QUICK_PERIOD`] is over.
+    /// It does not pass, and its task has had the time to start: it has passed before, or [`STARTING_TIME`] is over.
     pub is_failing: bool,
     /// The start of its output.
     pub output: String,
@@ -111,8 +106,27 @@ struct ActiveCheck {
     failing_since: Option<Instant>,
     /// The failures in a row that count against the `retries` of an image's check.
     failures: u64,
-    /// None once it has passed.
-    quick_pauses: Option<Backoff>,
+    /// The time of the last of those.
+    counted_at: Option<Instant>,
+    /// It has passed since `started`.
+    has_passed: bool,
+}
+
+/// The things of a node that its checks wait for.
+#[derive(Clone, Copy)]
+pub(crate) struct CheckLimits<'a> {
+    /// The pauses of its containers.
+    pub pauses: &'a PauseGate,
+    /// The limit of calls to its container engine.
+    pub starts: &'a StartQueue,
+}
+
+/// A run of a check that has ended.
+struct FinishedRun {
+    /// The position of its check.
+    position: usize,
+    outcome: ProbeOutcome,
+    duration: Duration,
 }
 
 impl ActiveCheck {
@@ -123,37 +137,54 @@ impl ActiveCheck {
         }
     }
 
-    fn run_after(
-        &self,
-        pause: Duration,
-        position: usize,
-        gate: &PauseGate,
-    ) -> BoxFuture<'static, (usize, ProbeOutcome)> {
-        let (probe, gate) = (self.offered.probe.clone(), gate.clone());
+    fn run_after<'a>(&self, next: NextRun, position: usize, limits: CheckLimits<'a>) -> BoxFuture<'a, FinishedRun> {
+        let probe = self.offered.probe.clone();
         Box::pin(async move {
-            tokio::time::sleep(pause).await;
-            let is_good = |outcome: &ProbeOutcome| outcome.status == CheckStatus::Success;
-            (position, gate.between_pauses(|| probe.run(), is_good).await)
+            let timed_run = async || {
+                let began = Instant::now();
+                FinishedRun {
+                    position,
+                    outcome: probe.run().await,
+                    duration: began.elapsed(),
+                }
+            };
+            let is_good = |run: &FinishedRun| run.outcome.status == CheckStatus::Success;
+            let run = Box::pin(limits.pauses.between_pauses(|| timed_run(), is_good));
+            next.run(probe.calls_engine().then_some(limits.starts), run).await
         })
     }
 
-    /// Takes the outcome of a run, and returns the pause before the next one.
-    fn record(&mut self, outcome: ProbeOutcome) -> Duration {
-        let is_tolerated = self.tolerates(outcome.status);
+    /// Takes the outcome of a run that took `duration`, and returns the time of the next one.
+    fn record(&mut self, outcome: ProbeOutcome, duration: Duration) -> NextRun {
+        let (is_tolerated, age) = (self.tolerates(outcome.status), self.started.elapsed());
         if is_tolerated && self.result.status == CheckStatus::Success {
-            return self.interval();
+            return NextRun::after(self.interval());
         }
         self.result.status = outcome.status;
         self.result.output = outcome.output;
         self.result.status_code = outcome.status_code;
         self.result.timestamp_s = since_epoch().as_secs();
-        if outcome.status == CheckStatus::Success || self.started.elapsed() > QUICK_PERIOD {
-            self.quick_pauses = None;
+        self.has_passed |= outcome.status == CheckStatus::Success;
+        let has_had_time = self.has_passed || age >= STARTING_TIME;
+        self.result.is_failing = outcome.status != CheckStatus::Success && has_had_time && !is_tolerated;
+        if self.has_passed {
+            return NextRun::after(self.interval());
         }
-        self.result.is_failing = outcome.status != CheckStatus::Success && self.quick_pauses.is_none() && !is_tolerated;
-        let quick = self.quick_pauses.as_mut().map(Backoff::next_pause);
-        let starting = (is_tolerated && self.failures == 0).then_some(START_INTERVAL);
-        quick.or(starting).unwrap_or(Duration::MAX).min(self.interval())
+        let until_verdict = self.counts_at().saturating_duration_since(Instant::now());
+        let regular = match self.result.is_failing {
+            true => self.interval(),
+            false => self.interval().min(until_verdict),
+        };
+        NextRun::after(regular).with_extra_try(age, duration)
+    }
+
+    /// Returns the time from which a failure counts while the check has never passed. Extra tries before it do not.
+    fn counts_at(&self) -> Instant {
+        let start_period = self.result.of_image.map_or(0, |timing| timing.start_period_ns);
+        match self.counted_at {
+            Some(counted_at) => counted_at + self.interval(),
+            None => self.started + Duration::from_nanos(start_period).max(STARTING_TIME),
+        }
     }
 
     /// Counts a run of an image's check, and returns true for a failure that its `retries` or its start period allow.
@@ -162,10 +193,9 @@ impl ActiveCheck {
             self.failures = 0;
             return false;
         };
-        // The quick attempts do not use up the retries. The first success ends the start period.
-        let start_period = Duration::from_nanos(timing.start_period_ns).max(QUICK_PERIOD);
-        if self.result.status == CheckStatus::Success || self.started.elapsed() > start_period {
-            self.failures += 1;
+        // The first success ends the start period.
+        if self.result.status == CheckStatus::Success || Instant::now() >= self.counts_at() {
+            (self.failures, self.counted_at) = (self.failures + 1, Some(Instant::now()));
         }
         self.failures < timing.retries && !self.result.is_failing
     }
@@ -269,13 +299,15 @@ impl CheckBoard {
                     started: now,
                     failing_since: None,
                     failures: 0,
-                    quick_pauses: Some(QUICK_PAUSES),
+                    counted_at: None,
+                    has_passed: false,
                 };
                 let starts = self.starts.iter().filter(|(name, _)| check.is_about(name));
                 check.started = starts.map(|(_, start)| start.time).max().unwrap_or(now);
                 if !restarted.iter().any(|name| check.is_about(name)) {
                     let last = before.checks.iter().find(|last| last.result.id == check.result.id);
                     check.failing_since = last.and_then(|last| last.failing_since);
+                    check.has_passed = last.is_some_and(|last| last.has_passed);
                     check.started = last.map_or(check.started, |last| last.started.max(check.started));
                     if has_passed(&check.result.id) {
                         check.result.status = CheckStatus::Success;
@@ -298,22 +330,17 @@ impl CheckBoard {
     }
 
     /// Takes the outcome of a run, and returns the runs that follow from it.
-    fn record(
-        &mut self,
-        position: usize,
-        outcome: ProbeOutcome,
-        gate: &PauseGate,
-    ) -> Vec<BoxFuture<'static, (usize, ProbeOutcome)>> {
-        let check = &mut self.checks[position];
-        let (pause, service) = (check.record(outcome), check.service);
+    fn record<'a>(&mut self, run: FinishedRun, limits: CheckLimits<'a>) -> Vec<BoxFuture<'a, FinishedRun>> {
+        let check = &mut self.checks[run.position];
+        let (next, service) = (check.record(run.outcome, run.duration), check.service);
         if !check.is_startup || check.is_starting() {
-            return vec![check.run_after(pause, position, gate)];
+            return vec![check.run_after(next, run.position, limits)];
         }
         let mut runs = Vec::new();
         for (position, other) in self.checks.iter_mut().enumerate() {
             if other.service == service && !other.is_startup {
                 other.started = Instant::now();
-                runs.push(other.run_after(Duration::ZERO, position, gate));
+                runs.push(other.run_after(NextRun::default(), position, limits));
             }
         }
         runs
@@ -360,7 +387,7 @@ pub(crate) async fn keep(
     health: watch::Sender<ServiceHealth>,
     restart: RestartRequester,
     has_passed: EarlierVerdicts<'_>,
-    gate: PauseGate,
+    limits: CheckLimits<'_>,
 ) {
     let mut board = CheckBoard::default();
     loop {
@@ -372,14 +399,15 @@ pub(crate) async fn keep(
             .iter()
             .enumerate()
             .filter(|(_, check)| board.is_due(check))
-            .map(|(position, check)| check.run_after(Duration::ZERO, position, &gate));
+            .map(|(position, check)| check.run_after(NextRun::default(), position, limits));
         let mut runs: FuturesUnordered<_> = first_runs.collect();
         loop {
             board.publish(&health);
             tokio::select! {
                 Ok(()) = running.changed() => break,
-                Some((position, outcome)) = runs.next() => {
-                    runs.extend(board.record(position, outcome, &gate));
+                Some(run) = runs.next() => {
+                    let position = run.position;
+                    runs.extend(board.record(run, limits));
                     board.enforce(position, &restart);
                 }
                 else => std::future::pending().await,

@@ -34,6 +34,7 @@ pub(crate) mod pulled_images;
 mod pulls;
 pub(crate) mod root_access;
 mod sources;
+mod standby_images;
 mod subpaths;
 #[cfg(test)]
 mod tests;
@@ -65,6 +66,7 @@ use self::kept_copies::MountedCopies;
 use self::options::ContainerOptions;
 use self::pulled_images::ImageUses;
 use self::pulls::ImagePulls;
+use self::standby_images::StandbyImages;
 use crate::driver::{
     AllocationResources, CommandLine, ContainerControl, ForwardedPort, RunningTask, TaskDriver, TaskLaunch,
     TaskProgress, TaskSetupError, TaskUsage, WantedVolume,
@@ -103,6 +105,8 @@ pub(crate) struct ContainerDrivers {
     pub starts: StartQueue,
     pulls: ImagePulls,
     image_uses: ImageUses,
+    /// The images that were pulled for a failover.
+    pub standby_images: StandbyImages,
     /// The containers of an allocation could not be deleted, so a sweep is due.
     pub has_strays: AtomicBool,
     /// Held while leftovers are deleted.
@@ -140,6 +144,7 @@ impl ContainerDrivers {
             starts: StartQueue::for_this_machine(),
             pulls: ImagePulls::default(),
             image_uses: ImageUses::default(),
+            standby_images: StandbyImages::default(),
             has_strays: AtomicBool::new(false),
             cleaning: tokio::sync::Mutex::default(),
         })
@@ -261,9 +266,10 @@ impl ContainerDrivers {
         place: &StartPlace<'_>,
         progress: TaskProgress<'_>,
     ) -> Result<PresentImage, TaskSetupError> {
-        let earlier = match task.of.has_group_names() {
-            true => pulled_images::of_last_start(engine, task).await?,
-            false => None,
+        let earlier = match pulled_images::has_begun(task).await {
+            true if task.of.has_group_names() => pulled_images::of_last_start(engine, task).await?,
+            true => None,
+            false => self.standby_images.for_replacement(task),
         };
         let image = match earlier {
             Some(image) => image,
@@ -279,6 +285,7 @@ impl ContainerDrivers {
         let engine = self.engine().await?;
         let image = Box::pin(self.pulls.ensure(&engine, task, &|| (), &drop)).await?;
         self.note_image_use(&image.id);
+        self.standby_images.remember(task, &image);
         Ok(PulledImage {
             kept_folders: mounts::kept_folders(task, &image.data_folders).map_err(invalid)?,
             id: image.id,
@@ -333,11 +340,9 @@ impl ContainerDrivers {
                 // A volume may have to wait for the leader, or for another node.
                 place.give_back();
                 let engine_name = provider.provide(task, &volume, progress).await?;
-                mirrored.extend(
-                    provider
-                        .mirrored(&engine_name)
-                        .map(|mirror| (engine_name.clone(), mirror)),
-                );
+                if let Some(place) = provider.mirrored(task, &engine_name).await {
+                    mirrored.insert(engine_name.clone(), place);
+                }
                 volumes.insert(volume, engine_name);
             }
         }
@@ -356,6 +361,13 @@ impl ContainerDrivers {
         let mut unseen = volume_references::mounted_in_part(task, &volumes, &mirrored)?;
         unseen.extend(names);
         Box::pin(volume_references::hold(&engine, task, &image.id, &unseen)).await?;
+        for (engine_name, place) in &mirrored {
+            flags.set("label", &identity::mirror_label(engine_name));
+            if place.is_direct {
+                let sources = volumes.values_mut().filter(|source| *source == engine_name);
+                sources.for_each(|source| *source = place.files.to_string_lossy().into_owned());
+            }
+        }
         if engine.is_podman {
             Box::pin(podman::add_defaults(&engine, task, &image, &mut flags)).await?;
         }
@@ -371,7 +383,15 @@ impl ContainerDrivers {
         let created = Box::pin(create(&engine, &command, &name, &ports, "create container")).await;
         drop(tokio::fs::remove_file(task_files(task).join(ENV_FILE)).await);
         let id = created?;
-        Box::pin(volume_folders::confirm_mirrored(&engine, &mirrored, &id)).await?;
+        if let Some(provider) = &resources.volumes {
+            Box::pin(volume_folders::confirm_mirrored(
+                &engine,
+                provider.as_ref(),
+                &mirrored,
+                &id,
+            ))
+            .await?;
+        }
         Box::pin(copies.give_to_user(&engine, task, &id, progress)).await?;
         Box::pin(volume_folders::give_to_user(&engine, task, &id, &for_user)).await?;
         if engine.is_podman {

@@ -144,7 +144,10 @@ pub(crate) trait VolumeProvider: Send + Sync {
     }
 
     /// Returns the place of a mirrored volume by the engine's name for it; none for an ordinary volume.
-    fn mirrored(&self, engine_name: &str) -> Option<MirroredPlace>;
+    async fn mirrored(&self, task: &TaskContext, engine_name: &str) -> Option<MirroredPlace>;
+
+    /// Returns true if a mirrored volume that was provided has not been taken back for an unmount since.
+    async fn is_still_provided(&self, engine_name: &str) -> bool;
 }
 
 /// The place of a mirrored volume on a node.
@@ -153,6 +156,8 @@ pub(crate) struct MirroredPlace {
     pub copy: PathBuf,
     /// The folder with its files, which exists only while it is mounted.
     pub files: PathBuf,
+    /// The container binds that folder, and needs no volume of the engine.
+    pub is_direct: bool,
 }
 
 /// A task that runs.

@@ -129,7 +129,9 @@ impl NodeAgent {
         let awaited = volumes.pods.wish_for(&of.volume);
         let is_mounted = task::blocking(move || {
             let (_awaited, mirrors) = (awaited, &volumes.mirrors);
-            let is_usable = || mirrors.place_of(&engine_name).is_none() || mirrors.files_of(&engine_name).is_ok();
+            let is_usable = || {
+                revoada_scheduler::copy_of_engine_name(&engine_name).is_none() || mirrors.files_of(&engine_name).is_ok()
+            };
             open_if_empty(&files)?;
             volumes.pods.mount(&files, &target, mount, is_usable)
         });

@@ -80,6 +80,8 @@ pub(crate) async fn keep(agent: &AgentShared) {
             known.lock().retain(|key, images| {
                 wanted.contains_key(key) && images.as_ref().err().is_none_or(|retry_at| Instant::now() < *retry_at)
             });
+            let is_wanted = |job: &NamespacedName, index| wanted.keys().any(|key| key.0 == *job && key.1 == index);
+            agent.containers.standby_images.retain(is_wanted);
             for (key, standby) in wanted {
                 if known.lock().contains_key(&key) {
                     continue;

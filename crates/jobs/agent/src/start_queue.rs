@@ -18,6 +18,8 @@ const TURNS_MAX: usize = 8;
 const SILENT_WAIT: Duration = Duration::from_secs(2);
 /// The sentence about a longer one.
 pub(crate) const WAITING_FOR_TURN: &str = "Waiting for a turn, because the node starts a few containers at a time";
+/// The first number of the places that come after those of all starts.
+const SPARE_NUMBERS: u64 = 1 << 63;
 
 /// The starts, by their numbers.
 #[derive(Default)]
@@ -69,6 +71,13 @@ impl StartQueue {
             number: self.next_number.fetch_add(1, Ordering::Relaxed),
             announce: Box::new(announce),
         }
+    }
+
+    /// Returns a place for a call that can wait, behind all starts, also later ones.
+    pub fn spare_place(&self) -> StartPlace<'_> {
+        let mut place = self.place(drop);
+        place.number |= SPARE_NUMBERS;
+        place
     }
 }
 
@@ -124,7 +133,8 @@ mod tests {
     #[tokio::test]
     async fn a_free_turn_goes_to_the_oldest_start_that_still_waits() {
         let queue = StartQueue::new(1);
-        let [pulling, running, stopped, last] = [(); 4].map(|()| queue.place(drop));
+        let last = queue.spare_place();
+        let [pulling, running, stopped] = [(); 3].map(|()| queue.place(drop));
         let has_turn = |place: &StartPlace<'_>| place.take_turn().now_or_never().is_some();
         assert_eq!(
             [&pulling, &last, &stopped, &running].map(has_turn),

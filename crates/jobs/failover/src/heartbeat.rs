@@ -54,6 +54,9 @@ pub struct HeartbeatAnswer {
     /// The same for those that their writers cannot mount.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unmountable_mirrors: Option<u32>,
+    /// The same for those whose services would find no room after a failover.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cramped_mirrors: Option<u32>,
 }
 
 /// The node that has sent a heartbeat, as the cluster knows it.
@@ -137,6 +140,7 @@ pub async fn answer_heartbeat<L: HeartbeatLeader>(
         takes_volumes: true,
         degraded_mirrors: None,
         unmountable_mirrors: None,
+        cramped_mirrors: None,
     };
     if !is_registered && let Some(fingerprint) = fingerprint.or_else(|| Some(known?.fingerprint.clone())) {
         let command = WorkCommand::RegisterNode {
@@ -170,6 +174,7 @@ pub async fn answer_heartbeat<L: HeartbeatLeader>(
     let shown = |count: u32| (count > 0 && sender.trusted).then_some(count);
     answer.degraded_mirrors = shown(leader.state().degraded_mirrors());
     answer.unmountable_mirrors = shown(leader.state().unmountable_mirrors());
+    answer.cramped_mirrors = shown(leader.state().cramped_mirrors());
     Ok(answer)
 }
 

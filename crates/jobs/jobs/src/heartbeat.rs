@@ -34,6 +34,8 @@ pub struct AgentLink {
     pub degraded_mirrors: AtomicU32,
     /// The number of those that cannot be mounted.
     pub unmountable_mirrors: AtomicU32,
+    /// The number of those whose services would find no room after a failover.
+    pub cramped_mirrors: AtomicU32,
 }
 
 impl AgentLink {
@@ -73,6 +75,7 @@ impl AgentLink {
             self.agent.note_stored_volumes(reporter.stored_volumes());
             (self.degraded_mirrors).store(answer.degraded_mirrors.unwrap_or(0), Ordering::Relaxed);
             (self.unmountable_mirrors).store(answer.unmountable_mirrors.unwrap_or(0), Ordering::Relaxed);
+            (self.cramped_mirrors).store(answer.cramped_mirrors.unwrap_or(0), Ordering::Relaxed);
             self.leader
                 .send_if_modified(|last| std::mem::replace(last, leader) != leader);
             if let Some(pause) = pause {

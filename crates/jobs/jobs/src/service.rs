@@ -93,6 +93,7 @@ impl JobsService {
                 wants_lease: Notify::new(),
                 degraded_mirrors: 0.into(),
                 unmountable_mirrors: 0.into(),
+                cramped_mirrors: 0.into(),
             },
             settings: leader.map(Arc::new),
             term: watch::Sender::new(None),
@@ -149,6 +150,14 @@ impl JobsService {
         match self.leading() {
             Some(leader) => leader.cluster().states().borrow().unmountable_mirrors(),
             None => (self.0.link.unmountable_mirrors).load(std::sync::atomic::Ordering::Relaxed),
+        }
+    }
+
+    /// Returns the number of mirrored volumes whose services would find no room after a failover.
+    pub fn cramped_mirrors(&self) -> u32 {
+        match self.leading() {
+            Some(leader) => leader.cluster().states().borrow().cramped_mirrors(),
+            None => self.0.link.cramped_mirrors.load(std::sync::atomic::Ordering::Relaxed),
         }
     }
 

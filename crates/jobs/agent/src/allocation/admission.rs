@@ -1,7 +1,8 @@
 //! The things that an allocation waits for before its first task starts: its predecessors, their data, and other
 //! groups.
 //!
-//! Each wait is an event of its tasks, and none counts against `healthy_deadline`.
+//! Each wait is an event of its tasks, and none counts against `healthy_deadline`. While it waits for other groups, its network
+//! and its containers are prepared, so that after a failover it starts as soon as its database is healthy.
 
 use std::cmp::Reverse;
 use std::net::{IpAddr, SocketAddr};
@@ -10,7 +11,7 @@ use std::time::Duration;
 
 use revoada_scheduler::{
     AllocatedPort, Allocation, ClientStatus, DesiredStatus, NodeAssignment, PeerAllocation, PortProtocol,
-    StartCondition, WorkId,
+    StartCondition, TaskSpec, WorkId,
 };
 use revoada_system::socket_table::port_owner;
 use revoada_system::task;
@@ -48,6 +49,18 @@ fn awaited_group(of: &AllocationContext, assignment: &NodeAssignment) -> Option<
         let is_wanted = of.version.job.group(group).is_some_and(|other| other.count > 0);
         (is_wanted && !peers.any(is_met)).then(|| format!("Waiting for group {group:?} to {aim}"))
     })
+}
+
+/// Returns true if an allocation may be the first of its job's version to use its mounts. A group that it waits for may then
+/// have yet to create them: the first container fills an empty volume, and a missing host path becomes a folder.
+fn may_have_new_mounts(of: &AllocationContext) -> bool {
+    let is_replacement = of.allocation.previous.is_some() && of.allocation.deployment.is_none();
+    let has_mounts = |task: &TaskSpec| {
+        ["mount", "mounts", "volumes"]
+            .iter()
+            .any(|key| task.config.contains_key(*key))
+    };
+    !is_replacement && of.group.tasks.iter().any(has_mounts)
 }
 
 /// Returns the sentence for a port that asks for an address which this machine lacks.
@@ -231,9 +244,12 @@ impl AllocationRunner {
         loop {
             let awaited = awaited_group(&context, &assignments.borrow_and_update());
             let Some(message) = awaited else { break };
-            self.change(&mut |board| board.note_all(&event("Waiting", &message)));
+            self.change(&mut |board| {
+                board.note_all(&event("Waiting", &message));
+                board.awaited_group = (!may_have_new_mounts(&context)).then(|| message.clone());
+            });
             drop(assignments.changed().await);
         }
-        self.change(&mut |board| board.progress.is_admitted = true);
+        self.change(&mut |board| (board.progress.is_admitted, board.awaited_group) = (true, None));
     }
 }

@@ -146,6 +146,8 @@ pub(super) struct AllocationBoard {
     pub live: BTreeMap<String, LiveTask>,
     /// The assignment has it; none before the first one.
     pub is_assigned: Option<bool>,
+    /// The sentence about the group for which only the start of its tasks still waits.
+    pub awaited_group: Option<String>,
     /// Another allocation has taken its data.
     pub has_handed_over: bool,
     /// Its folder exists.
@@ -175,6 +177,7 @@ impl AllocationBoard {
             progress,
             live: BTreeMap::new(),
             is_assigned: None,
+            awaited_group: None,
             has_handed_over: false,
             has_folder,
             resources: None,

@@ -15,9 +15,9 @@ use crate::driver::AllocationResources;
 const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(30));
 
 impl AllocationRunner {
-    /// Prepares the hooks once the allocation is admitted, which lets its tasks start, and then keeps its network.
+    /// Prepares the hooks once nothing but other groups holds the allocation up, and then keeps its network.
     pub(super) async fn keep_hooks(&self) {
-        self.until(&|board| board.progress.is_admitted).await;
+        self.until(&|board| board.may_prepare_hooks()).await;
         let Some(resources) = self.prepare_hooks().await else {
             return;
         };

@@ -59,8 +59,13 @@ pub(super) enum TaskStopReason {
 }
 
 impl AllocationBoard {
-    /// Returns true if all tasks that come before this one are far enough.
-    pub fn may_start(&self, task: &TaskSpec) -> bool {
+    /// Returns true if the allocation waits for nothing, or only for other groups.
+    pub const fn may_prepare_hooks(&self) -> bool {
+        self.progress.is_admitted || self.awaited_group.is_some()
+    }
+
+    /// Returns true if all tasks that come before this one are far enough. It starts once the allocation is admitted too.
+    pub fn may_prepare(&self, task: &TaskSpec) -> bool {
         let role = LifecycleRole::of(task);
         let is_ordered = self.context.group.meta.is_pod;
         let earlier = self.tasks().take_while(|other| other.spec.name != task.name);
@@ -73,7 +78,7 @@ impl AllocationBoard {
         let mut in_order = earlier
             .filter(|other| is_ordered && role == LifecycleRole::Prestart && LifecycleRole::of(other.spec) == role);
         self.is_assigned == Some(true)
-            && self.progress.is_admitted
+            && self.may_prepare_hooks()
             && self.resources.is_some()
             && self.live.values().all(|live| live.is_examined)
             && self

@@ -417,7 +417,10 @@ impl AllocationRunner {
             sender,
             Box::new(restart),
             &has_passed,
-            self.agent.pauses.clone(),
+            checks::CheckLimits {
+                pauses: &self.agent.pauses,
+                starts: &self.agent.containers.starts,
+            },
         ));
         let mut changes = self.board.subscribe();
         let mut pids = changes.borrow().running_pids();

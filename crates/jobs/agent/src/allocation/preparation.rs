@@ -112,9 +112,10 @@ impl TaskRunner {
             .prepare(&task, &resources, &place, &progress)
             .await
             .map_err(StartFailure::of("Driver Failure"))?;
-        if self.wait_until_allowed().now_or_never().is_none() {
+        while self.wait_until_admitted().now_or_never().is_none() {
             place.give_back();
-            self.wait_until_allowed().await;
+            self.wait_until_admitted().await;
+            place.take_turn().await;
         }
         Ok(PreparedTask {
             task,
@@ -148,9 +149,18 @@ impl TaskRunner {
         }
     }
 
-    /// Waits until the lifecycle lets the task start, and an exclusive one has a lease with time left.
+    /// Waits until a prepared task may start.
+    async fn wait_until_admitted(&self) {
+        // The events of the preparation have come after this one.
+        let awaited = self.of.board.borrow().awaited_group.clone();
+        awaited.inspect(|message| self.note("Waiting", message));
+        self.of.until(&|board| board.progress.is_admitted).await;
+        self.wait_until_allowed().await;
+    }
+
+    /// Waits until the task is next in the lifecycle, and an exclusive one has a lease with time left.
     async fn wait_until_allowed(&self) {
-        let may_start = |board: &AllocationBoard| board.may_start(self.spec(board));
+        let may_start = |board: &AllocationBoard| board.may_prepare(self.spec(board));
         let has_lease =
             |board: &AllocationBoard| !board.context.allocation.exclusive || board.lease.allows_start(boot_time_ms());
         self.of.until(&may_start).await;

@@ -1,6 +1,7 @@
 //! The containers that can write to a volume.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use revoada_scheduler::{BackupMethod, WorkId};
@@ -137,6 +138,7 @@ impl VolumeStore<'_> {
                 .filter(|one| one.engine_name == volume.engine_name)
                 .map(|one| one.allocation),
         );
+        let mirrored_files = self.agent.volumes.mirrors.files_of(&volume.engine_name).ok();
         let mut writers: Vec<VolumeWriter> = Vec::new();
         for runner in allocations.into_iter().filter_map(|id| self.agent.runner(id)) {
             let Some(of) = runner.with_folder() else { continue };
@@ -166,7 +168,10 @@ impl VolumeStore<'_> {
                 let mut mounts: Vec<Value> = serde_json::from_str(&mounts).unwrap_or_default();
                 mounts.retain(|mount| match &volume.host_path {
                     Some(host_path) => mount["Source"] == host_path.path.as_str(),
-                    None => mount["Name"] == volume.engine_name.as_str(),
+                    None => {
+                        let is_mirror = |files: &PathBuf| mount["Source"] == *files.to_string_lossy();
+                        mount["Name"] == volume.engine_name.as_str() || mirrored_files.as_ref().is_some_and(is_mirror)
+                    }
                 });
                 if mounts.is_empty() || mounts.iter().any(|mount| mount["RW"] != false) {
                     writers.push(VolumeWriter {

@@ -63,6 +63,12 @@ impl ProbeOutcome {
 }
 
 impl CheckProbe {
+    /// Returns true if a run is a call of the container engine.
+    pub fn calls_engine(&self) -> bool {
+        let is_container = |task: &RunningTask| matches!(task.task.spec.driver.as_str(), "docker" | "podman");
+        self.check.kind == "script" && self.task.as_ref().is_some_and(is_container)
+    }
+
     pub async fn run(&self) -> ProbeOutcome {
         let limit = Some(Duration::from_nanos(self.check.timeout)).filter(|limit| !limit.is_zero());
         let limit = limit.unwrap_or(DEFAULT_TIMEOUT);

@@ -40,14 +40,19 @@ impl CheckedTask {
         let ((publisher, health), (asker, restarts)) =
             (watch::channel(ServiceHealth::default()), mpsc::unbounded_channel());
         let restart = Box::new(move |task: &str, reason| drop(asker.send(format!("{task}: {reason}"))));
-        tokio::spawn(keep(
-            vec![sample.task.clone()],
-            tasks,
-            publisher,
-            restart,
-            &|_| false,
-            PauseGate::default(),
-        ));
+        let all = vec![sample.task.clone()];
+        tokio::spawn(async move {
+            let (pauses, starts) = (&PauseGate::default(), &StartQueue::new(1));
+            keep(
+                all,
+                tasks,
+                publisher,
+                restart,
+                &|_| false,
+                CheckLimits { pauses, starts },
+            )
+            .await;
+        });
         Self {
             sample,
             running,
@@ -223,24 +228,34 @@ async fn a_hook_reaches_no_port_but_those_of_its_allocation() {
     assert!(refused.contains("the group has no port"), "{refused}");
 }
 
-#[tokio::test]
-async fn the_check_of_an_image_fails_only_after_its_retries() {
-    let sample = SampleTask::changed(json!({"Meta": {"revoada.image-check": "retries=2"}}), |_, _| {});
+/// Returns the board of a task whose image has a check with the interval of 30 s.
+fn board_with_image_check(timing: &str) -> CheckBoard {
+    let sample = SampleTask::changed(json!({"Meta": {"revoada.image-check": timing}}), |_, _| {});
     let mut running = sample.running(1);
     running.image_check = crate::image_check::ImageCheck::parse(&json!({"Test": ["CMD", "up"]}), &Value::Null);
     let mut board = CheckBoard::default();
     board.update(std::slice::from_ref(&sample.task), &[running], &[], &|_| false);
-    let check = &mut board.checks[0];
+    board
+}
+
+fn record(check: &mut ActiveCheck, passes: bool) -> NextRun {
+    let outcome = ProbeOutcome {
+        status: if passes {
+            CheckStatus::Success
+        } else {
+            CheckStatus::Failure
+        },
+        output: String::new(),
+        status_code: 0,
+    };
+    check.record(outcome, Duration::ZERO)
+}
+
+#[tokio::test]
+async fn the_check_of_an_image_fails_only_after_its_retries() {
+    let check = &mut board_with_image_check("retries=2").checks[0];
     let verdicts = [false, false, false, true, false, true, false, false].map(|passes| {
-        check.record(ProbeOutcome {
-            status: if passes {
-                CheckStatus::Success
-            } else {
-                CheckStatus::Failure
-            },
-            output: String::new(),
-            status_code: 0,
-        });
+        record(check, passes);
         match (check.result.status, check.result.is_failing) {
             (CheckStatus::Success, _) => "healthy",
             (_, false) => "starting",
@@ -250,5 +265,26 @@ async fn the_check_of_an_image_fails_only_after_its_retries() {
     assert_eq!(
         verdicts.join(" "),
         "starting starting starting healthy healthy healthy healthy unhealthy"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn extra_tries_neither_use_up_the_retries_nor_delay_the_verdict() {
+    let until_unhealthy = async |pause: fn(NextRun) -> Duration| {
+        let (check, mut runs) = (&mut board_with_image_check("retries=3").checks[0], 0);
+        loop {
+            let next = record(check, false);
+            runs += 1;
+            if check.result.is_failing {
+                return (check.started.elapsed().as_secs(), runs);
+            }
+            tokio::time::advance(pause(next)).await;
+        }
+    };
+    assert_eq!(until_unhealthy(|next| next.earliest).await, (75, 121));
+    assert_eq!(
+        until_unhealthy(|next| next.latest).await,
+        (75, 4),
+        "no extra try gets a turn"
     );
 }

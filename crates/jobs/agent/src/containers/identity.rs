@@ -45,6 +45,11 @@ pub(crate) fn member_label(of: &AllocationContext) -> String {
     format!("dev.revoada.network={}", allocation_name(of))
 }
 
+/// Returns the label of the containers that use a mirrored volume, by the engine's name for that.
+pub(crate) fn mirror_label(engine_name: &str) -> String {
+    format!("dev.revoada.{engine_name}=used")
+}
+
 /// Returns the name of the container that holds an allocation's shared network.
 pub(crate) fn holder_name(of: &AllocationContext) -> String {
     format!("network.{}", allocation_name(of))

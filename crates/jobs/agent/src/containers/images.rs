@@ -132,7 +132,7 @@ impl PresentImage {
 }
 
 /// Returns true if a message of the engine says that it lacks an image.
-pub(super) fn reports_absence(message: &str) -> bool {
+pub(crate) fn reports_absence(message: &str) -> bool {
     let message = message.to_lowercase();
     message.contains("no such image") || message.contains("image not known")
 }

@@ -30,6 +30,8 @@ const PIN_FOLDER: &str = "mounts";
 pub(super) const LOCAL_DRIVER: &str = "local";
 /// The propagation modes of a bind mount.
 const PROPAGATIONS: [&str; 6] = ["private", "rprivate", "shared", "rshared", "slave", "rslave"];
+/// The characters that no path in a `--mount` flag may have.
+const MOUNT_FLAG_SEPARATORS: [char; 4] = [',', '"', '\n', '\r'];
 
 /// The origin of a mount.
 #[derive(Debug, Clone, PartialEq)]
@@ -200,9 +202,11 @@ impl ContainerMount {
         }
         let has = |letters: &[char]| source.contains(letters) || target.contains(letters);
         let is_bind = source.starts_with('/');
-        if has(&[':']) || self.source == MountSource::Volume(None) {
+        // With `--volume`, Docker would create the folder of a mirrored volume that is not mounted.
+        let is_mirrored = is_bind && matches!(self.source, MountSource::Volume(_));
+        if has(&[':']) || self.source == MountSource::Volume(None) || is_mirrored {
             // Colons separate the fields of `--volume`, and commas those of `--mount`.
-            if has(&[',', '"', '\n', '\r']) || self.source == MountSource::Memory {
+            if has(&MOUNT_FLAG_SEPARATORS) || self.source == MountSource::Memory {
                 return Err(format!(
                     "the engine cannot mount {source:?} at {target:?}; use paths without colons, commas and quotes"
                 ));
@@ -340,6 +344,12 @@ pub(super) fn targets(task: &TaskContext) -> Result<Vec<PathBuf>, String> {
     Ok(all_mounts(task)?.into_iter().map(|mount| mount.target.into()).collect())
 }
 
+/// Returns true if the engine can bind a folder in the place of a task's volume.
+pub(crate) fn can_bind(task: &TaskContext, folder: &Path) -> bool {
+    let is_plain = |path: &Path| path.to_str().is_some_and(|text| !text.contains(MOUNT_FLAG_SEPARATORS));
+    is_plain(folder) && targets(task).is_ok_and(|targets| targets.iter().all(|target| is_plain(target)))
+}
+
 /// Returns the names of the volumes that a task mounts.
 pub(super) fn named_volumes(task: &TaskContext) -> Result<Vec<String>, String> {
     let name = |mount: ContainerMount| match mount.source {
@@ -401,7 +411,7 @@ fn resolve_beneath(task: &TaskContext, path: &Path, root: &Path, creates: bool, 
 }
 
 /// Adds the flags of a task's mounts, and creates missing sources. `files` are those of its shared network, and
-/// `volumes` has the engine's names of its volumes. `replaced` has the paths that take the place of relative sources. It blocks.
+/// `volumes` has the engine's names of its volumes, or their folders. `replaced` has the paths that take the place of relative sources. It blocks.
 pub(super) fn add_flags(
     task: &TaskContext,
     is_podman: bool,

@@ -84,6 +84,11 @@ impl EarlierImages {
     }
 }
 
+/// Returns true if a task has got an image in this allocation.
+pub(super) async fn has_begun(task: &TaskContext) -> bool {
+    tokio::fs::metadata(task_files(task).join(IMAGE_FILE)).await.is_ok()
+}
+
 /// Returns the image of a task's last start in this allocation, if the engine still has it.
 pub(super) async fn of_last_start(
     engine: &EngineClient,

@@ -1,6 +1,7 @@
 //! The driver against a script that plays the engine, and its parts as data.
 
 mod defaults;
+mod failovers;
 mod holders;
 mod interruptions;
 mod leftovers;

@@ -16,7 +16,7 @@ use super::engine::EngineClient;
 use super::files_program::{self, FilesOrder};
 use super::mounts::{self, PreparedVolume};
 use super::{bind_copies, blocking, invalid, kept_copies, recoverable, subpaths};
-use crate::driver::{MirroredPlace, TaskProgress, TaskSetupError, WantedVolume};
+use crate::driver::{MirroredPlace, TaskProgress, TaskSetupError, VolumeProvider, WantedVolume};
 use crate::task::TaskContext;
 
 /// The most kept files that an event names.
@@ -141,11 +141,13 @@ pub(crate) async fn is_bound(engine: &EngineClient, name: &str, files: &Path) ->
 /// one that was deleted a moment before, and deletes none that a container names.
 pub(super) async fn confirm_mirrored(
     engine: &EngineClient,
+    provider: &dyn VolumeProvider,
     mirrored: &BTreeMap<String, MirroredPlace>,
     container: &str,
 ) -> Result<(), TaskSetupError> {
     for (name, place) in mirrored {
-        if !is_bound(engine, name, &place.files).await {
+        let is_usable = place.is_direct || is_bound(engine, name, &place.files).await;
+        if !is_usable || !provider.is_still_provided(name).await {
             drop(engine.remove(&[container]).await);
             return Err(recoverable(
                 "A mirrored volume was unmounted while the container was created".to_owned(),

@@ -5,11 +5,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use revoada_mirror_engine::CopyEngine;
-use revoada_scheduler::{CopyId, CopyLabel, CopyReport, MirrorReport, ReportedCopy, copy_of_engine_name};
+use revoada_scheduler::{CopyId, CopyLabel, CopyReport, MirrorReport, ReportedCopy};
 use revoada_system::durable_file::{self, FileReaders};
 use revoada_system::mount_table::MountTable;
 
-use crate::driver::MirroredPlace;
 use crate::settings::AgentSettings;
 
 /// The folder with the folder of each copy, in that of the agent.
@@ -30,15 +29,6 @@ pub(crate) fn of_copy(agent: &Path, id: CopyId) -> PathBuf {
 /// Returns the client of a copy's engine.
 pub(crate) fn engine_of(settings: &AgentSettings, id: CopyId) -> CopyEngine {
     CopyEngine::new(&settings.program, &of_copy(&settings.folder, id))
-}
-
-/// Returns the place of a mirrored volume by the engine's name for it; none for an ordinary volume.
-pub(crate) fn place_of(settings: &AgentSettings, engine_name: &str) -> Option<MirroredPlace> {
-    let id = copy_of_engine_name(engine_name)?;
-    Some(MirroredPlace {
-        copy: of_copy(&settings.folder, id),
-        files: engine_of(settings, id).data_folder(),
-    })
 }
 
 /// Returns the copies that have a folder.

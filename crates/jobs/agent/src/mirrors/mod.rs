@@ -30,7 +30,7 @@ use tokio::sync::watch;
 
 use self::copy::CopyKeeper;
 use crate::containers::{ContainerDrivers, recoverable};
-use crate::driver::{MirroredPlace, TaskProgress, TaskSetupError};
+use crate::driver::{TaskProgress, TaskSetupError};
 use crate::pod_volumes::pod_mounts::PodMounts;
 use crate::settings::AgentSettings;
 use crate::task::TaskContext;
@@ -67,8 +67,8 @@ pub(crate) struct NodeMirrors {
     local: watch::Sender<BTreeMap<CopyId, LocalCopy>>,
     /// The machine shuts down, so nothing stays mounted.
     is_closing: watch::Sender<bool>,
-    /// Held while a volume of the container engine is created or deleted.
-    binding: tokio::sync::Mutex<()>,
+    /// The copies that are known to have no container, and no volume of the container engine. Held while that changes.
+    binding: tokio::sync::Mutex<BTreeSet<CopyId>>,
 }
 
 /// Returns the order for the volume that a task names, if that is mirrored.
@@ -221,7 +221,7 @@ impl NodeMirrors {
                     self.change_local(copy, |local| local.is_ready &= !local.may_grow);
                     continue;
                 }
-                Some((copy, None)) => return self.bind(copy).await,
+                Some((copy, None)) => return self.bind(task, copy).await,
                 Some((_, Some(obstacle))) => obstacle,
                 None => "the leader has not given it to this replica".to_owned(),
             };
@@ -242,7 +242,7 @@ impl NodeMirrors {
     pub async fn provide_mounted(&self, task: &TaskContext, name: &str) -> Result<String, TaskSetupError> {
         let orders = Arc::clone(&self.assignment.borrow());
         match order_for(&orders, task, name).filter(|order| self.obstacle(order).is_none()) {
-            Some(order) => self.bind(order.copy).await,
+            Some(order) => self.bind(task, order.copy).await,
             None => Err(recoverable(format!(
                 "the mirrored volume {name} is not mounted on {}; `revoada volume list` shows where it is",
                 self.settings.name
@@ -262,11 +262,6 @@ impl NodeMirrors {
                 .wait_for(|local| !copies.iter().all(|folder| is_ready(local, folder)))
                 .await,
         );
-    }
-
-    /// Returns the place of a mirrored volume by the engine's name for it; none for an ordinary volume.
-    pub fn place_of(&self, engine_name: &str) -> Option<MirroredPlace> {
-        folders::place_of(&self.settings, engine_name)
     }
 
     /// Returns true if this node has copies.

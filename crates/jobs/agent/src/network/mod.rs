@@ -9,6 +9,7 @@
 
 mod forward;
 pub(crate) mod gateway;
+mod held_services;
 mod service_rules;
 mod task_files;
 pub(crate) mod tun_detection;
@@ -29,6 +30,7 @@ use revoada_net::backoff::Backoff;
 use revoada_net::byte_stream::ByteStream;
 use revoada_scheduler::NetworkView;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use self::forward::{PeerConnections, PeerRoutes};
 use self::gateway::NodeGateway;
@@ -39,7 +41,7 @@ use crate::containers::engine::{CHANGE_TIME, EngineClient, QUESTION_TIME};
 use crate::containers::interruption::lost_network_file;
 use crate::containers::options::ContainerOptions;
 use crate::containers::{
-    self, ContainerDrivers, blocking, identity, invalid, own_program, podman, recoverable, unwritable,
+    self, ContainerDrivers, blocking, identity, images, invalid, own_program, podman, recoverable, unwritable,
 };
 use crate::driver::{CommandLine, GroupNetwork, NetworkFile, TaskSetupError};
 use crate::hooks::{AllocationHook, HookError, HookedAllocation};
@@ -52,6 +54,8 @@ const SOCKET_FOLDER: &str = "/run/revoada";
 const SOCKET_FILE: &str = "socket";
 /// Time before the agent asks a holder again that gave no answer.
 const RETRY_TIME: Duration = Duration::from_secs(1);
+/// The setting of Linux 6.5 for the number of times that a client repeats its SYN each second, before it doubles the pauses.
+const LINEAR_SYN_FILE: &str = "/proc/sys/net/ipv4/tcp_syn_linear_timeouts";
 
 /// Returns the socket of an allocation's holder.
 fn socket_of(of: &AllocationContext) -> PathBuf {
@@ -224,9 +228,15 @@ impl SharedNetwork {
         drop(tokio::fs::remove_file(task.of.runtime.join(task_files::RESOLVER_FILE)).await);
         let (own_engine, own_task) = (Arc::clone(engine), task.clone());
         let command = blocking(move || holder_command(&own_engine, &own_task)).await?;
-        own_program::provide_image(engine, &task.of, failed).await?;
         let name = identity::holder_name(&task.of);
-        containers::create(engine, &command, &name, &task.of.allocation.ports, failed).await?;
+        let create = || containers::create(engine, &command, &name, &task.of.allocation.ports, failed);
+        match create().await {
+            Err(error) if images::reports_absence(&error.message) => {
+                own_program::provide_image(engine, &task.of, failed).await?;
+                create().await?
+            }
+            created => created?,
+        };
         let describe = || async {
             let mut backoff = Backoff::new(Duration::from_millis(2), RETRY_TIME);
             loop {
@@ -339,9 +349,16 @@ impl SharedNetwork {
             let mut view = self.view.clone();
             loop {
                 view.mark_unchanged();
-                let applied = Box::pin(self.apply(of, &mut *self.follower.lock().await)).await;
-                applied.map_err(io::Error::other)?;
-                view.changed().await.map_err(io::Error::other)?;
+                let mut follower = self.follower.lock().await;
+                Box::pin(self.apply(of, &mut follower))
+                    .await
+                    .map_err(io::Error::other)?;
+                let due = follower.as_ref().and_then(ViewFollower::next_update);
+                drop(follower);
+                tokio::select! {
+                    changed = view.changed() => changed.map_err(io::Error::other)?,
+                    () = tokio::time::sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {}
+                }
             }
         };
         tokio::select! {
@@ -396,6 +413,10 @@ fn holder_command(engine: &EngineClient, task: &TaskContext) -> Result<CommandLi
     }
     if of.allocation.address.is_some() {
         flags.set("device", tun_detection::TUN_FILE);
+    }
+    if Path::new(LINEAR_SYN_FILE).exists() {
+        // A connection that waits for a service goes on within a second of the wait's end.
+        flags.set("sysctl", "net.ipv4.tcp_syn_linear_timeouts=30");
     }
     if engine.is_podman {
         podman::allow_low_ports(&mut flags);

@@ -178,6 +178,7 @@ mod tests {
             port: port.map(|(number, protocol)| RoutedPort { number, protocol }),
             backends,
             waits: false,
+            failover: None,
         }
     }
 

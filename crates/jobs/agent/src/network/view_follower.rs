@@ -11,7 +11,9 @@ use std::sync::Arc;
 use revoada_holder::protocol::HolderRequest;
 use revoada_holder::tables::{InterfaceAddress, NetworkSettings, NetworkTables, PublishedPort, TableChange};
 use revoada_scheduler::{AllocationNetwork, CLUSTER_DOMAIN, NamespacedName, NetworkView, PortProtocol};
+use tokio::time::Instant;
 
+use super::held_services::HeldServices;
 use super::service_rules::ServiceDirectory;
 use crate::task::AllocationContext;
 
@@ -24,12 +26,18 @@ pub(super) struct ViewFollower {
     tables: Option<NetworkTables>,
     /// The addresses of the allocations in its networks.
     neighbors: BTreeSet<Ipv4Addr>,
+    held: HeldServices,
 }
 
 impl ViewFollower {
     /// Returns true once the holder has got its tables.
     pub fn has_begun(&self) -> bool {
         self.tables.is_some()
+    }
+
+    /// Returns the time at which an update is due although the view has not changed.
+    pub fn next_update(&self) -> Option<Instant> {
+        self.held.next_end()
     }
 
     /// Sends a holder what has changed, and returns the new directory for the proxy if anything may have.
@@ -45,12 +53,15 @@ impl ViewFollower {
         // The copy for a one-off command has a group of its own, but the networks of its model.
         let group = job.group(&allocation.group).unwrap_or(&of.group);
         let revision = Some(view.revision_for(job, group));
-        if revision == self.revision {
+        let now = Instant::now();
+        if revision == self.revision && self.next_update().is_none_or(|due| now < due) {
             return Ok(None);
         }
-        let Some(network) = view.allocation_network(allocation, job) else {
+        let Some(mut network) = view.allocation_network(allocation, job) else {
+            self.held = HeldServices::default();
             return Ok(None);
         };
+        self.held.hold(&mut network.routes, now);
         let attachments = job.networks_of(group);
         let settings = settings_of(of, &network, attachments.iter().all(|one| one.internal));
         if self.settings.as_ref() != Some(&settings) {

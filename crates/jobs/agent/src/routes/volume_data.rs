@@ -244,14 +244,26 @@ impl EngineVolume<'_> {
     async fn wait_until_unused(&self) -> Result<(), ClientRefusal> {
         // The leader has waited for the Pods of a plain folder.
         let Some(engine) = &self.engine else { return Ok(()) };
-        let (filter, deadline) = (
-            format!("--filter=volume={}", self.name),
-            Instant::now() + CONTAINERS_WAIT_MAX,
-        );
+        let mut filters = vec![format!("--filter=volume={}", self.name)];
+        if copy_of_engine_name(self.name).is_some() {
+            filters.push(format!(
+                "--filter=label={}",
+                crate::containers::identity::mirror_label(self.name)
+            ));
+        }
+        let deadline = Instant::now() + CONTAINERS_WAIT_MAX;
         let mut pauses = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
         loop {
-            let users = engine.ask(&["ps", "--format={{.Names}}", &filter]).await;
-            match users.map_err(failed)?.lines().next() {
+            let mut users = Vec::new();
+            for filter in &filters {
+                users.push(
+                    engine
+                        .ask(&["ps", "--format={{.Names}}", filter])
+                        .await
+                        .map_err(failed)?,
+                );
+            }
+            match users.iter().flat_map(|names| names.lines()).next() {
                 None => return Ok(()),
                 Some(user) if Instant::now() > deadline => {
                     return Err(ClientRefusal::invalid(format!(

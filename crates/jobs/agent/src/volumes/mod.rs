@@ -148,8 +148,12 @@ impl VolumeProvider for VolumeHook {
         records.any(|one| one.status != VolumeStatus::Deleting && source.is_recorded_as(&task.of.allocation, one))
     }
 
-    fn mirrored(&self, engine_name: &str) -> Option<MirroredPlace> {
-        self.0.mirrors.place_of(engine_name)
+    async fn mirrored(&self, task: &TaskContext, engine_name: &str) -> Option<MirroredPlace> {
+        self.0.mirrors.place_of(task, engine_name).await
+    }
+
+    async fn is_still_provided(&self, engine_name: &str) -> bool {
+        self.0.mirrors.may_have_users(engine_name).await
     }
 }
 

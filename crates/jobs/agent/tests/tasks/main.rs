@@ -500,7 +500,9 @@ tests! {
         let meta = json!({"revoada.depends-on": "other:healthy"});
         let group = json!({"Tasks": [task("t", STAYS, json!({}))], "Update": update(20 * MS, 60_000 * MS), "Meta": meta});
         let id = bench.run_with("service", group, |new| new.deployment = Some(WorkId(1)));
-        bench.until(id, |state| says(state, "t", "Waiting for group \"other\" to be healthy")).await;
+        let is_last = |state: &revoada_scheduler::AllocationState| state.tasks["t"].events.last().is_some_and(|last| last.kind == "Waiting");
+        let prepared = bench.until(id, |state| says(state, "t", "Building Task Directory") && is_last(state)).await;
+        assert_eq!(prepared.tasks["t"].started_ns, 0);
         let job = bench.assignment.allocations[0].job.clone();
         bench.assignment.peers = vec![PeerAllocation { job, group: "other".to_owned(), ready: true, ..Default::default() }];
         for deployment in [Some(WorkId(1)), Some(WorkId(2))] {

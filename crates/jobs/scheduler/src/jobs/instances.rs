@@ -406,6 +406,17 @@ impl JobPass<'_> {
             }
             query.only = None;
         }
+        let instance = (&*order.version.job, ranking.group(), order.index);
+        if let Some(narrowed) = pin.as_ref().and_then(|pin| self.state.pin_for_all_users(pin, instance)) {
+            let for_all = NodeQuery {
+                pin: Some(&narrowed),
+                avoided: query.avoided.clone(),
+                ..query
+            };
+            if let Some(choice) = ranking.choose(self.state, &for_all, &self.promised) {
+                return Ok(choice);
+            }
+        }
         let is_general = ranking.is_general(&query);
         if !(is_general && pass.fits_nowhere) {
             match ranking.choose(self.state, &query, &self.promised) {

@@ -317,6 +317,17 @@ impl WorkState {
                     "the constraints of {service:?} leave one node that can have a copy, so it cannot fail over"
                 ));
             }
+            let mut services = group
+                .tasks
+                .iter()
+                .flat_map(|task| &task.services)
+                .chain(&group.services);
+            if job.is_from_compose() && services.all(|service| service.checks.is_empty()) {
+                warnings.insert(format!(
+                    "{service:?} has no `healthcheck`, so after a failover its clients may reach it before it has recovered; \
+                     add one, unless its image has a HEALTHCHECK"
+                ));
+            }
             let declared = group.declared_mirrors_of(0);
             for (name, options) in &mirrors {
                 if !declared.contains_key(name) {

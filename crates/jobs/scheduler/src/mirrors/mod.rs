@@ -23,6 +23,7 @@ mod recovery;
 mod relocation;
 mod replacement;
 mod reports;
+mod room;
 pub(crate) mod summary;
 mod views;
 mod writer;

@@ -214,6 +214,7 @@ impl WorkState {
             .or_else(differs)
             .or_else(unreachable)
             .or_else(growth)
+            .or_else(|| self.lack_of_room(mirror))
     }
 
     /// Describes the copies of a volume, without the progress of their resyncs.

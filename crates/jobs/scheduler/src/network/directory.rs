@@ -16,6 +16,26 @@ fn should_run(allocation: &Allocation) -> bool {
     allocation.desired == DesiredStatus::Run && !allocation.state.status.is_terminal()
 }
 
+/// Returns true if an allocation has to be replaced on another node.
+fn has_left(allocation: &Allocation) -> bool {
+    allocation.state.status == ClientStatus::Lost || allocation.migrate
+}
+
+/// Returns [`NetworkService::failover`] from the allocations of a group.
+fn failover_of(group: &TaskGroup, allocations: &[&Allocation]) -> Option<WorkId> {
+    let mut running: BTreeSet<WorkId> = allocations
+        .iter()
+        .filter(|one| should_run(one))
+        .map(|one| one.id)
+        .collect();
+    let left = allocations
+        .iter()
+        .filter(|one| has_left(one) && one.index < group.count);
+    let replaced = left.filter(|one| one.next.is_none_or(|next| running.remove(&next)));
+    let failover = replaced.map(|one| one.id.0).reduce(|all, id| all ^ id);
+    failover.filter(|_| running.is_empty()).map(WorkId)
+}
+
 fn phase_of(allocation: &Allocation) -> EndpointPhase {
     match (allocation.desired, allocation.state.status) {
         (DesiredStatus::Stop, _) => EndpointPhase::Stopping,
@@ -61,6 +81,10 @@ impl WorkState {
         let running: BTreeMap<(&str, u64), &JobSpec> = older
             .filter_map(|one| Some(((&*one.group, one.job_version), &*self.version_of(one)?.job)))
             .collect();
+        let mut by_group: BTreeMap<&str, Vec<&Allocation>> = BTreeMap::new();
+        for one in self.allocations_of_job(key) {
+            by_group.entry(&one.group).or_default().push(one);
+        }
         let service_of = |group: &TaskGroup| {
             let mut networks = version.job.networks_of(group);
             // Replicas of an older version keep their names in the networks that they are in, until they are replaced.
@@ -76,6 +100,7 @@ impl WorkState {
                 networks,
                 is_headless: group.connectivity.as_ref().is_some_and(|stated| stated.headless),
                 reports_ports: version.job.is_from_compose(),
+                failover: by_group.get(&*group.name).and_then(|own| failover_of(group, own)),
                 ..NetworkService::default()
             })
         };
@@ -150,6 +175,7 @@ impl From<&PodService> for NetworkService {
             includes_unready: service.includes_unready,
             reports_ports: false,
             ports: service.ports.clone(),
+            failover: None,
         }
     }
 }
@@ -172,7 +198,8 @@ impl StaleParts {
                 continue;
             };
             stale.allocations.insert(allocation.id);
-            if change.before.and_then(running_version) != change.after.and_then(running_version) {
+            let is_of_failover = change.before.into_iter().chain(change.after).any(|one| has_left(one));
+            if is_of_failover || change.before.and_then(running_version) != change.after.and_then(running_version) {
                 stale.jobs.insert(allocation.job.clone());
             }
         }

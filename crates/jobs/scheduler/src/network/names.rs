@@ -41,6 +41,17 @@ pub struct ServiceRoute {
     pub backends: Vec<ServiceBackend>,
     /// The replicas are starting, and none has opened a TCP port yet. A TCP client should wait, and not be refused.
     pub waits: bool,
+    /// The last failover of the service. The client's node lets TCP wait for a limited time until it is over.
+    pub failover: Option<ServiceFailover>,
+}
+
+/// The replacement of all replicas of a service on other nodes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ServiceFailover {
+    /// It differs from that of the failover before.
+    pub id: WorkId,
+    /// A replacement passes its health checks.
+    pub is_over: bool,
 }
 
 /// A port of a service's address, or of a node.
@@ -148,6 +159,7 @@ impl NetworkService {
                 }),
                 backends: self.backends_of_port(position, serving),
                 waits: false,
+                failover: None,
             };
             return self.ports.iter().enumerate().map(route).collect();
         }
@@ -160,6 +172,10 @@ impl NetworkService {
             port: None,
             backends: chosen.map(|replica| ServiceBackend::of(replica, None)).collect(),
             waits: self.reports_ports && is_coming && !has_listener,
+            failover: self.failover.map(|id| ServiceFailover {
+                id,
+                is_over: replicas.iter().any(|one| one.phase == EndpointPhase::Ready),
+            }),
         }]
     }
 }

@@ -95,6 +95,9 @@ pub struct NetworkService {
     pub reports_ports: bool,
     /// The ports of a Service of Kubernetes. The address of a group leads to all ports of its replicas.
     pub ports: Vec<PodServicePort>,
+    /// Identifies its last failover, if all its replicas were lost or moved. It stays while their replacements run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failover: Option<WorkId>,
 }
 
 impl NetworkService {

@@ -383,7 +383,7 @@ impl NodeRanking {
             .collect()
     }
 
-    fn amount_on(&self, node: &WorkNode) -> ResourceAmount {
+    pub fn amount_on(&self, node: &WorkNode) -> ResourceAmount {
         let mut amount = self.amount;
         if self.cores > 0 {
             amount.cpu_mhz = amount.cpu_mhz.saturating_add(self.cores.saturating_mul(core_mhz(node)));

@@ -164,6 +164,44 @@ fn the_name_of_a_service_leads_to_its_healthy_replicas_or_else_to_those_that_run
 }
 
 #[test]
+fn a_failover_lasts_from_the_loss_of_the_last_replica_until_a_replacement_is_healthy() {
+    let mut bench = SchedulerBench::new(3);
+    let on = |name: &str, count: u32, operand: &str| {
+        let constraint = json!({"LTarget": "${node.unique.name}", "Operand": operand, "RTarget": "n1"});
+        small_group(name, count, &json!({"Constraints": [constraint]}))
+    };
+    bench.send(compose(
+        "default",
+        "shop",
+        &[on("web", 1, "="), on("db", 1, "!="), on("cache", 2, "!=")],
+    ));
+    bench.serve_all();
+    let failover = |bench: &SchedulerBench, name: &str| {
+        let network = bench.network_of("shop.web[0]");
+        let mut routes = network.routes.iter();
+        routes
+            .find(|route| route.address == network.names[name][0])
+            .unwrap()
+            .failover
+    };
+    assert_eq!(failover(&bench, "db"), None);
+    bench.send(node_status(bench.named("shop.db[0]").node, WorkNodeStatus::Down));
+    let (first, next) = (failover(&bench, "db").unwrap(), bench.named("shop.db[0]"));
+    assert_eq!((first.is_over, failover(&bench, "cache")), (false, None));
+    bench.report(&next, serving(&next, false));
+    assert_eq!(failover(&bench, "db"), Some(first), "it listens, and still recovers");
+    bench.report(&next, serving(&next, true));
+    assert_eq!(failover(&bench, "db"), Some(ServiceFailover { is_over: true, ..first }));
+
+    bench.send(node_status(next.node, WorkNodeStatus::Down));
+    let second = failover(&bench, "db").unwrap();
+    assert!(
+        second.id != first.id && !second.is_over,
+        "no node is left for a replacement"
+    );
+}
+
+#[test]
 fn names_end_at_networks_and_namespaces_and_the_own_project_wins() {
     let mut bench = SchedulerBench::new(1);
     let on = |name: &str, networks: &[&str]| small_group(name, 1, &joining(networks));

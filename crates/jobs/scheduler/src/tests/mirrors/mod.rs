@@ -7,6 +7,7 @@ mod failures;
 mod moves;
 mod operators;
 mod replacements;
+mod room;
 mod trials;
 
 use revoada_mirror::{Change, CopyState, ImageId, Proposal};
