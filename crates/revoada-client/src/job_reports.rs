@@ -169,6 +169,8 @@ named_states! {
         Waiting = "waiting",
         /// The deployment of the newest version has failed.
         DeployFailed = "deploy-failed",
+        /// Replicas with a mirrored volume work, but hold a lease that they have not asked for.
+        SlowFailover = "slow-failover",
     }
 }
 

@@ -28,6 +28,7 @@ use revoada_net::proxy_settings::ProxySettings;
 use revoada_node::SubsystemContext;
 use revoada_node::subsystem::{LeaderRefusal, Subsystem, SubsystemStop};
 use revoada_rpc::NodeRpc;
+use revoada_scheduler::TroubledMirrors;
 use revoada_store::HealthCheck;
 use revoada_store::access::AuthenticatedCaller;
 use revoada_store::admin::RoleRequest;
@@ -241,12 +242,7 @@ impl Subsystem for NodeJobs {
 
     fn health(&self, _now_ms: u64) -> Vec<HealthCheck> {
         let jobs = &self.service;
-        problems(
-            jobs.unmountable_mirrors(),
-            jobs.degraded_mirrors(),
-            jobs.cramped_mirrors(),
-            &jobs.range_conflicts(),
-        )
+        problems(jobs.troubled_mirrors(), &jobs.range_conflicts())
     }
 
     fn metrics(&self) -> String {
@@ -287,7 +283,14 @@ impl Subsystem for NodeJobs {
 }
 
 /// Returns a check for each problem. Those of mirrored volumes have only a number, because every user may read them.
-fn problems(unmountable: u32, degraded: u32, cramped: u32, range_conflicts: &[String]) -> Vec<HealthCheck> {
+fn problems(mirrors: TroubledMirrors, range_conflicts: &[String]) -> Vec<HealthCheck> {
+    let TroubledMirrors {
+        degraded,
+        unmountable,
+        stalled,
+        leased,
+        cramped,
+    } = mirrors;
     let failed = |detail| HealthCheck {
         name: "volumes".to_owned(),
         ok: false,
@@ -312,6 +315,20 @@ fn problems(unmountable: u32, degraded: u32, cramped: u32, range_conflicts: &[St
             counted(cramped.into(), "mirrored volume", "mirrored volumes")
         );
         checks.push(HealthCheck::warning("failover", &detail));
+    }
+    if stalled > 0 {
+        checks.push(failed(format!(
+            "{} for a writer whose engine or disk does not answer: `revoada volume list -A` shows which",
+            counted(stalled.into(), "mirrored volume waits", "mirrored volumes wait")
+        )));
+    }
+    if leased > 0 {
+        let problem = format!(
+            "the services of {} hold a lease, because they started before the upgrade or their node cannot freeze them, so \
+             they fail over slowly: `revoada status` shows which",
+            counted(leased.into(), "mirrored volume", "mirrored volumes")
+        );
+        checks.push(HealthCheck::warning("failover", &problem));
     }
     let warning = |conflict: &String| HealthCheck::warning("container-range", conflict);
     checks.extend(range_conflicts.iter().map(warning));
@@ -387,14 +404,23 @@ mod tests {
 
     #[test]
     fn no_problem_hides_another() {
-        assert!(problems(0, 0, 0, &[]).is_empty());
-        let checks = problems(1, 2, 3, &["a overlaps".to_owned(), "b overlaps".to_owned()]);
+        assert!(problems(TroubledMirrors::default(), &[]).is_empty());
+        let mirrors = TroubledMirrors {
+            degraded: 2,
+            unmountable: 1,
+            stalled: 1,
+            leased: 0,
+            cramped: 3,
+        };
+        let checks = problems(mirrors, &["a overlaps".to_owned(), "b overlaps".to_owned()]);
         let line = |check: &HealthCheck| format!("{} {}: {}", check.name, check.ok, check.detail);
         let expected = [
             "volumes false: 1 mirrored volume cannot be mounted: `revoada volume list -A` shows why",
             "volumes false: 2 mirrored volumes have too few copies in sync: `revoada volume list -A` shows the copies",
             "failover true: warning: the services of 3 mirrored volumes would find no room after a failover: `revoada volume \
              list -A` shows which",
+            "volumes false: 1 mirrored volume waits for a writer whose engine or disk does not answer: `revoada volume list -A` \
+             shows which",
             "container-range true: warning: a overlaps",
             "container-range true: warning: b overlaps",
         ];

@@ -50,6 +50,8 @@ fn listed(state: &WorkState, record: &VolumeRecord) -> ListedVolume {
         }),
         mirrored_bytes: size_bytes.or_else(|| Some(bound?.mirror?.size_bytes)),
         nodes: state.nodes_for_pods(record),
+        is_guarded: state.guards_pods(record),
+        deserted: state.deserted_by_pods(record),
     }
 }
 

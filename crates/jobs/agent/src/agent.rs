@@ -12,12 +12,12 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use revoada_core::error::ErrorChain;
 use revoada_core::fencing::{BootTime, FenceTiming};
-use revoada_failover::state_without_runner;
+use revoada_failover::{since_boot_ms, state_without_runner};
 use revoada_net::backoff::Backoff;
 use revoada_net::byte_stream::ByteStream;
 use revoada_scheduler::{
-    Allocation, AllocationState, JobVersion, MirrorReport, NetworkChange, NetworkView, NodeAssignment, NodeFingerprint,
-    VolumeReport, VolumeSizes, WorkId,
+    Allocation, AllocationState, JobVersion, MirrorReport, MountEpochs, NetworkChange, NetworkView, NodeAssignment,
+    NodeFingerprint, VolumeReport, VolumeSizes, WorkId,
 };
 use revoada_system::task;
 use tokio::sync::watch;
@@ -30,6 +30,7 @@ use crate::containers::ContainerDrivers;
 use crate::driver::RunningTask;
 use crate::hooks::{AllocationHook, HookList};
 use crate::mirrors;
+use crate::mirrors::guard::MirrorGuard;
 use crate::mirrors::machine::MirrorCapacity;
 use crate::network::{self, NetworkHook};
 use crate::pod_volumes::pod_mounts::PodMounts;
@@ -113,13 +114,14 @@ impl NodeAgent {
                 machine,
                 network_view::load(&own.folder),
                 PodMounts::open(&own.folder)?,
+                MirrorGuard::open(&own),
             ))
         });
-        let (stored, machine, view, pods) = found.await?;
+        let (stored, machine, view, pods, guard) = found.await?;
         let network = watch::Sender::new(Arc::new(view));
         let assignment = watch::Sender::default();
         let containers = ContainerDrivers::new(Arc::clone(&settings));
-        let volumes = NodeVolumes::new(&settings, &containers, pods, assignment.subscribe());
+        let volumes = NodeVolumes::new(&settings, &containers, pods, guard, assignment.subscribe());
         let network_hook = NetworkHook::new(&containers, network.subscribe());
         let gateway = Arc::new(network_hook.gateway());
         let own_hooks: [Arc<dyn AllocationHook>; _] =
@@ -193,6 +195,7 @@ impl NodeAgent {
             let keep = async {
                 tokio::join!(
                     shared.volumes.mirrors.keep(&restart_users),
+                    shared.volumes.mirrors.guard.keep(&shared.pauses),
                     mirrors::machine::follow(&shared.settings, &shared.fingerprint),
                     standby::keep(&shared),
                 )
@@ -226,7 +229,20 @@ impl NodeAgent {
         }
         let shared = Arc::clone(&agent.shared);
         agent.spawn(Box::pin(async move {
-            shared.detached.run_until_cancelled(cleanup::run(&shared)).await;
+            // An earlier agent has left its one-off commands and its strays under the guard.
+            let is_left = |id: &str| {
+                id.parse()
+                    .is_ok_and(|id| shared.runner(id).is_none() && !shared.one_offs.lock().contains(&id))
+            };
+            let release = shared
+                .volumes
+                .mirrors
+                .guard
+                .release(|id| shared.settings.role == AgentRole::Tasks && is_left(id));
+            shared
+                .detached
+                .run_until_cancelled(futures::future::join(release, cleanup::run(&shared)))
+                .await;
         }));
         drop(tokio::time::timeout(driver_detection::FIRST_WAIT_MAX, first).await);
         Ok(agent)
@@ -369,6 +385,11 @@ impl NodeAgent {
         for runner in lease.allocations.iter().filter_map(|id| self.shared.runner(*id)) {
             runner.renew(deadlines);
         }
+    }
+
+    /// Lets the users of the volumes that are mounted in these epochs go on, after a heartbeat that was `sent` at this time.
+    pub fn confirm_epochs(&self, sent: BootTime, epochs: &MountEpochs) {
+        self.shared.volumes.mirrors.guard.confirm(since_boot_ms(sent), epochs);
     }
 
     /// Returns the description of the machine.

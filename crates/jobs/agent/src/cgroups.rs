@@ -31,6 +31,29 @@ fn is_unified() -> bool {
     Path::new(ROOT).join("cgroup.controllers").exists()
 }
 
+/// Returns the top of the hierarchy whose groups can be frozen.
+pub(crate) fn freezer_hierarchy() -> PathBuf {
+    match is_unified() {
+        true => ROOT.into(),
+        false => Path::new(ROOT).join("freezer"),
+    }
+}
+
+/// Returns the places that a group with this path below the top can have.
+pub(crate) fn in_all_hierarchies(path: &Path) -> Vec<PathBuf> {
+    if is_unified() {
+        return vec![Path::new(ROOT).join(path)];
+    }
+    let hierarchies = fs::read_dir(ROOT).into_iter().flatten().flatten();
+    hierarchies.map(|top| top.path().join(path)).collect()
+}
+
+/// Freezes or thaws a group with those below it. It does not wait for their processes.
+pub(crate) fn set_frozen(group: &Path, is_frozen: bool) -> std::io::Result<()> {
+    let (of_v1, of_v2) = if is_frozen { ("FROZEN", "1") } else { ("THAWED", "0") };
+    set(group, "freezer.state", of_v1).or_else(|_| set(group, "cgroup.freeze", of_v2))
+}
+
 /// Returns the group of this process for a controller of v1, or for v2 if the name is empty.
 fn own_group(controller: &str) -> Option<PathBuf> {
     let groups = fs::read_to_string("/proc/self/cgroup").ok()?;
@@ -163,11 +186,11 @@ pub(crate) fn kill(groups: &[PathBuf]) -> bool {
     };
     if set(group, "cgroup.kill", "1").is_err() {
         // A frozen process cannot fork.
-        let _ = set(group, "freezer.state", "FROZEN").or_else(|_| set(group, "cgroup.freeze", "1"));
+        let _ = set_frozen(group, true);
         for pid in processes(groups) {
             let _ = kill_process(pid, Signal::KILL);
         }
-        let _ = set(group, "freezer.state", "THAWED").or_else(|_| set(group, "cgroup.freeze", "0"));
+        let _ = set_frozen(group, false);
     }
     true
 }

@@ -345,6 +345,11 @@ impl ContainerDrivers {
                 }
                 volumes.insert(volume, engine_name);
             }
+            if task.of.allocation.guarded {
+                place.give_back();
+                let names = Vec::from_iter(mirrored.keys());
+                flags.0.extend(provider.guard(task, &names, progress).await?);
+            }
         }
         place.take_turn().await;
         let mut for_user = Box::pin(volume_folders::prepare(

@@ -148,6 +148,15 @@ pub(crate) trait VolumeProvider: Send + Sync {
 
     /// Returns true if a mirrored volume that was provided has not been taken back for an unmount since.
     async fn is_still_provided(&self, engine_name: &str) -> bool;
+
+    /// Waits until a container of a guarded allocation may run, and returns the flags that put it under the guard. `mirrored`
+    /// has the engine's names for its mirrored volumes.
+    async fn guard(
+        &self,
+        task: &TaskContext,
+        mirrored: &[&String],
+        progress: TaskProgress<'_>,
+    ) -> Result<Vec<String>, TaskSetupError>;
 }
 
 /// The place of a mirrored volume on a node.

@@ -26,6 +26,8 @@ pub fn helper_main(arguments: &[OsString]) -> ExitCode {
         (Some("enter"), rest) => return confinement::enter_main(rest),
         (Some("supervise"), [folder]) => supervisor::supervise_main(folder.as_ref()),
         (Some("guard"), [device]) => guard::guard_main(device.as_ref()),
+        (Some("mirror-guard"), [folder]) => mirrors::guard::process::main(folder.as_ref()),
+        (Some("sync"), [folder]) => mirrors::syncing::main(folder.as_ref()),
         (Some("volume"), [mode, folder]) => crate::volume_program::main(mode, folder.as_ref()),
         (Some("files"), [folder]) => containers::files_program::main(folder.as_ref(), None),
         (Some("files"), [folder, order]) => containers::files_program::main(folder.as_ref(), Some(order.as_ref())),
@@ -72,10 +74,9 @@ pub fn kill_tasks(folder: &Path, gently: bool) -> io::Result<usize> {
     let switch = revoada_switch::end_switch(&folder.join(revoada_switch::FOLDER_NAME));
     revoada_holder::lender::stop(folder);
     let removed = containers::remove_all(folder).and(mirrors::binding::unbind_all(folder));
-    cut.and(removed)
-        .and(switch)
-        .and(mirrors::folders::stop_all(folder, gently))
-        .and(count)
+    let stopped = mirrors::folders::stop_all(folder, gently);
+    mirrors::guard::forget_all(folder);
+    cut.and(removed).and(switch).and(stopped).and(count)
 }
 
 /// Makes all I/O fail on the mirrored volumes that the agent with this folder has mounted. It waits for no engine.

@@ -125,8 +125,15 @@ impl<'a> OneOffTask<'a> {
         let group = version.job.group(&model.group).ok_or("the job has no such group")?;
         let spec = group.tasks.iter().find(|spec| spec.name == command.task);
         let spec = spec.ok_or_else(|| format!("unknown task name {:?}", command.task))?;
-        if model.exclusive && command.command.is_empty() {
-            return Err("the group is exclusive, so its own command must not run twice: pass another after --".into());
+        if (model.exclusive || model.guarded) && command.command.is_empty() {
+            let reason = if model.guarded {
+                "has a mirrored volume"
+            } else {
+                "is exclusive"
+            };
+            return Err(format!(
+                "the group {reason}, so its own command must not run twice: pass another after --"
+            ));
         }
         let mut group = TaskGroup {
             tasks: vec![spec.clone()],
@@ -255,6 +262,8 @@ impl<'a> OneOffTask<'a> {
     /// Deletes its containers and its folders.
     pub async fn remove(&self) {
         self.agent.containers.release(&self.of).await;
+        let own = self.of.allocation.id.to_string();
+        self.agent.volumes.mirrors.guard.release(|id| id == own).await;
         let of = Arc::clone(&self.of);
         if let Err(error) = task::blocking(move || folders::delete(&of.folder).and(folders::delete(&of.runtime))).await
         {

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use revoada_scheduler::{NamespacedName, NodeAssignment, VolumeHolder, VolumeStatus};
+use revoada_scheduler::{NamespacedName, NodeAssignment, VolumeHolder, VolumeStatus, copy_of_engine_name};
 use revoada_system::task;
 use tokio::time::Instant;
 
@@ -118,6 +118,8 @@ impl NodeAgent {
             Ok(files) => files,
             Err(error) => return Ok(Some(error.message)),
         };
+        let is_guarded = (assignment.bound.iter()).any(|bound| bound.volume == of.volume && bound.is_guarded);
+        let copy = copy_of_engine_name(&engine_name).filter(|_| is_guarded);
         let (volumes, target) = (Arc::clone(&shared.volumes), target.to_owned());
         let mount = PodMount {
             of: of.clone(),
@@ -129,13 +131,18 @@ impl NodeAgent {
         let awaited = volumes.pods.wish_for(&of.volume);
         let is_mounted = task::blocking(move || {
             let (_awaited, mirrors) = (awaited, &volumes.mirrors);
-            let is_usable = || {
-                revoada_scheduler::copy_of_engine_name(&engine_name).is_none() || mirrors.files_of(&engine_name).is_ok()
-            };
+            let is_usable = || copy_of_engine_name(&engine_name).is_none() || mirrors.files_of(&engine_name).is_ok();
             open_if_empty(&files)?;
             volumes.pods.mount(&files, &target, mount, is_usable)
         });
-        Ok((!is_mounted.await?).then(|| "it is being unmounted".to_owned()))
+        if !is_mounted.await? {
+            return Ok(Some("it is being unmounted".to_owned()));
+        }
+        let obstacle = match copy {
+            Some(copy) => shared.volumes.mirrors.guard_pod(&of.uid, copy).await?,
+            None => None,
+        };
+        Ok(obstacle.map(str::to_owned))
     }
 
     /// Unmounts what is mounted at `target`, and removes that folder.

@@ -7,8 +7,8 @@ use std::time::Duration;
 use revoada_core::fencing::FenceTiming;
 use revoada_core::timestamp::milliseconds;
 use revoada_scheduler::{
-    AllocationState, MirrorCommand, MirrorReport, NodeFingerprint, VolumeCommand, VolumeReport, WorkCommand, WorkId,
-    WorkNode, WorkNodeStatus, WorkState,
+    AllocationState, MirrorCommand, MirrorReport, MountEpochs, NodeFingerprint, TroubledMirrors, VolumeCommand,
+    VolumeReport, WorkCommand, WorkId, WorkNode, WorkNodeStatus, WorkState,
 };
 use serde::{Deserialize, Serialize};
 
@@ -48,15 +48,13 @@ pub struct HeartbeatAnswer {
     /// version drops them until it has migrated its records.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub takes_volumes: bool,
-    /// The number of mirrored volumes that lack copies in sync; none if there is none, and for an untrusted node.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub degraded_mirrors: Option<u32>,
-    /// The same for those that their writers cannot mount.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub unmountable_mirrors: Option<u32>,
-    /// The same for those whose services would find no room after a failover.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub cramped_mirrors: Option<u32>,
+    /// The epochs in which the node's copies are the writers. Their users may run for a minute from the sending of the
+    /// heartbeat, as far as promises allow.
+    #[serde(skip_serializing_if = "MountEpochs::is_empty")]
+    pub open_epochs: MountEpochs,
+    /// The problems of the cluster's mirrored volumes. An untrusted node gets none.
+    #[serde(flatten)]
+    pub troubled_mirrors: TroubledMirrors,
 }
 
 /// The node that has sent a heartbeat, as the cluster knows it.
@@ -138,9 +136,8 @@ pub async fn answer_heartbeat<L: HeartbeatLeader>(
         leased: Vec::new(),
         hold_ms: offer.timing.hold_ms(),
         takes_volumes: true,
-        degraded_mirrors: None,
-        unmountable_mirrors: None,
-        cramped_mirrors: None,
+        open_epochs: MountEpochs::new(),
+        troubled_mirrors: TroubledMirrors::default(),
     };
     if !is_registered && let Some(fingerprint) = fingerprint.or_else(|| Some(known?.fingerprint.clone())) {
         let command = WorkCommand::RegisterNode {
@@ -167,14 +164,14 @@ pub async fn answer_heartbeat<L: HeartbeatLeader>(
         leader.bound_states(&sender, &mut states);
         answer.is_unstored |= !leader.store(WorkCommand::Report { node, states }).await?;
     }
-    if !offer.is_after_restore && !leasable(&leader.state(), node).is_empty() {
+    let grants = |state: Arc<WorkState>| (leasable(&state, node), state.open_epochs_on(node));
+    if !offer.is_after_restore && grants(leader.state()) != Default::default() {
         leader.confirm_term().await?;
-        answer.leased = leasable(&leader.state(), node);
+        (answer.leased, answer.open_epochs) = grants(leader.state());
     }
-    let shown = |count: u32| (count > 0 && sender.trusted).then_some(count);
-    answer.degraded_mirrors = shown(leader.state().degraded_mirrors());
-    answer.unmountable_mirrors = shown(leader.state().unmountable_mirrors());
-    answer.cramped_mirrors = shown(leader.state().cramped_mirrors());
+    if sender.trusted {
+        answer.troubled_mirrors = leader.state().troubled_mirrors();
+    }
     Ok(answer)
 }
 

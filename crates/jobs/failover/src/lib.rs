@@ -20,6 +20,7 @@ pub mod limits;
 mod monitor;
 mod reporter;
 mod storage;
+mod writers;
 
 pub use deadlines::{StopAction, StopSchedule, StopTerms, TaskEndCause};
 pub use heartbeat::{Heartbeat, HeartbeatAnswer, HeartbeatLeader, HeartbeatSender, LeaseOffer, answer_heartbeat};

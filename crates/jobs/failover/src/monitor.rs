@@ -13,10 +13,12 @@ use std::time::Duration;
 
 use revoada_attest::planted::{Bug, is_planted};
 use revoada_core::fencing::FenceTiming;
+use revoada_core::timestamp::milliseconds;
 use revoada_scheduler::limits::TASKS_OUTLIVE_NODE;
-use revoada_scheduler::{ClientStatus, WorkCommand, WorkId, WorkNode, WorkNodeStatus, WorkState};
+use revoada_scheduler::{ClientStatus, VolumeCommand, WorkCommand, WorkId, WorkNode, WorkNodeStatus, WorkState};
 
 use crate::limits::{FROZEN_AFTER, HEARTBEAT_PER_NODE, MISSED_HEARTBEATS_MAX, SILENCE_MIN};
+use crate::writers::{self, DelayedDrops};
 
 /// The timing of heartbeats in a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,6 +38,11 @@ impl HeartbeatTiming {
             interval,
             silence: interval * MISSED_HEARTBEATS_MAX,
         }
+    }
+
+    /// Returns the duration of a promise between the copies of a mirrored volume.
+    pub fn promise(&self) -> Duration {
+        Duration::from_millis(milliseconds(self.silence * 3 / 2).next_multiple_of(100))
     }
 
     /// Returns the time limit of a probe.
@@ -91,6 +98,7 @@ pub struct NodeMonitor {
     /// The deadlines of the longest lease that any leader may have granted.
     longest: FenceTiming,
     nodes: BTreeMap<WorkId, MonitoredNode>,
+    drops: DelayedDrops,
 }
 
 impl NodeMonitor {
@@ -100,6 +108,7 @@ impl NodeMonitor {
             election_timeout,
             longest: FenceTiming::with_hold(hold),
             nodes: BTreeMap::new(),
+            drops: DelayedDrops::default(),
         }
     }
 
@@ -127,7 +136,7 @@ impl NodeMonitor {
         now.saturating_sub(self.nodes.get(&node).map_or(Duration::ZERO, |node| node.heard))
     }
 
-    /// Returns the probes that are due, and the commands for nodes whose leases have run out.
+    /// Returns the probes that are due, and the commands for nodes whose leases or promises have run out.
     pub fn check(&mut self, state: &WorkState, now: Duration) -> LivenessOrders {
         let (timing, mut orders) = (self.timing(state), LivenessOrders::default());
         for node in state.all::<WorkNode>() {
@@ -152,6 +161,14 @@ impl NodeMonitor {
                 }
             }
         }
+        let mut drops = std::mem::take(&mut self.drops);
+        let silence_of = |node| self.silence_of(node, now);
+        let of_mirrors = drops
+            .check(state.lapsed_promises(), timing, &silence_of, now)
+            .into_iter();
+        let of_mirrors = of_mirrors.chain(writers::stopped_writers(state, &silence_of));
+        (orders.commands).extend(of_mirrors.map(|command| WorkCommand::Volume(VolumeCommand::Mirror(command))));
+        self.drops = drops;
         orders
     }
 
@@ -165,6 +182,8 @@ impl NodeMonitor {
     ) -> Option<WorkNodeStatus> {
         // The process may have stopped just before its next heartbeat.
         let tasks_end = TASKS_OUTLIVE_NODE + self.timing(state).interval.max(SILENCE_MIN);
+        let silence_of = |node| self.silence_of(node, now);
+        let is_busy = writers::is_only_busy(node, state.nodes_that_hear(node), self.timing(state), &silence_of);
         let monitored = self.nodes.get_mut(&node)?;
         let probe = std::mem::replace(&mut monitored.probe, ProbeState::Ended(now));
         let is_still_silent = matches!(probe, ProbeState::Began(began) if monitored.heard < began);
@@ -181,6 +200,7 @@ impl NodeMonitor {
         monitored.answer = Some(answer);
         let silent = now.saturating_sub(monitored.heard);
         let status = match answer {
+            MachineAnswer::Nothing if is_busy => WorkNodeStatus::Ready,
             MachineAnswer::Nothing => WorkNodeStatus::Down,
             _ if silent >= tasks_end => WorkNodeStatus::Down,
             MachineAnswer::Accepted if silent < FROZEN_AFTER => WorkNodeStatus::Ready,

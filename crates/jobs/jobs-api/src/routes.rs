@@ -329,6 +329,7 @@ fn put_handler<'a>(call: &'a mut NomadCall, path: &[&'a str], body: Body) -> Opt
         ["revoada", "volume", name, "move"] => Box::pin(transfers::relocate(call, name)),
         ["revoada", "volume", name, "cancel"] => Box::pin(transfers::cancel(call, name)),
         ["revoada", "volume", name, "grow"] => Box::pin(mirrors::grow(call, name)),
+        ["revoada", "volume", name, "upgrade"] => Box::pin(mirrors::upgrade(call, name)),
         ["revoada", "volume", name, "place"] => Box::pin(mirrors::place(call, name)),
         ["revoada", "volume", name, "stay"] => Box::pin(mirrors::cancel_move(call, name)),
         ["revoada", "volume", name, "accept-loss"] => Box::pin(mirrors::accept_loss(call, name)),

@@ -2,7 +2,6 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -13,7 +12,7 @@ use revoada_core::fencing::FenceTiming;
 use revoada_failover::{AnsweringLeader, Heartbeat, HeartbeatAnswer, HeartbeatReporter};
 use revoada_net::backoff::Backoff;
 use revoada_rpc::{NodeRpc, RpcLane};
-use revoada_scheduler::DesiredStatus;
+use revoada_scheduler::{DesiredStatus, TroubledMirrors};
 use tokio::sync::{Notify, watch};
 
 use crate::assignment::StreamedAssignment;
@@ -30,12 +29,8 @@ pub struct AgentLink {
     pub leader: watch::Sender<Option<AnsweringLeader>>,
     /// Asks for a heartbeat at once.
     pub wants_lease: Notify,
-    /// The number of mirrored volumes that lack copies, by the last answer.
-    pub degraded_mirrors: AtomicU32,
-    /// The number of those that cannot be mounted.
-    pub unmountable_mirrors: AtomicU32,
-    /// The number of those whose services would find no room after a failover.
-    pub cramped_mirrors: AtomicU32,
+    /// The problems of mirrored volumes, by the last answer.
+    pub troubled_mirrors: parking_lot::Mutex<TroubledMirrors>,
 }
 
 impl AgentLink {
@@ -73,9 +68,7 @@ impl AgentLink {
             pauses.reset();
             let (pause, leader) = (reporter.answered(to, heartbeat, &answer), reporter.leader());
             self.agent.note_stored_volumes(reporter.stored_volumes());
-            (self.degraded_mirrors).store(answer.degraded_mirrors.unwrap_or(0), Ordering::Relaxed);
-            (self.unmountable_mirrors).store(answer.unmountable_mirrors.unwrap_or(0), Ordering::Relaxed);
-            (self.cramped_mirrors).store(answer.cramped_mirrors.unwrap_or(0), Ordering::Relaxed);
+            *self.troubled_mirrors.lock() = answer.troubled_mirrors;
             self.leader
                 .send_if_modified(|last| std::mem::replace(last, leader) != leader);
             if let Some(pause) = pause {
@@ -108,6 +101,7 @@ impl AgentLink {
             answer = tokio::time::timeout(HEARTBEAT_WAIT_MAX, self.exchange(to, heartbeat)) => answer.map_err(|_| None)??,
             leader = successor_of(to, self.links.me(), &*self.roster, self) => return Err(Some(leader)),
         };
+        self.agent.confirm_epochs(sent, &answer.open_epochs);
         if !answer.leased.is_empty() {
             self.agent.grant(&TaskLease {
                 sent,

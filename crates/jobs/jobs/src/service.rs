@@ -13,7 +13,7 @@ use revoada_agent::{AgentSettings, NodeAgent};
 use revoada_attest::NodeId;
 use revoada_core::resource::Resource;
 use revoada_rpc::{NodeRpc, RpcLane};
-use revoada_scheduler::WorkId;
+use revoada_scheduler::{TroubledMirrors, WorkId};
 use revoada_store::StoreError;
 use tokio::sync::{Notify, watch};
 
@@ -91,9 +91,7 @@ impl JobsService {
                 roster,
                 leader: watch::Sender::new(None),
                 wants_lease: Notify::new(),
-                degraded_mirrors: 0.into(),
-                unmountable_mirrors: 0.into(),
-                cramped_mirrors: 0.into(),
+                troubled_mirrors: Mutex::default(),
             },
             settings: leader.map(Arc::new),
             term: watch::Sender::new(None),
@@ -137,27 +135,11 @@ impl JobsService {
         Box::pin(self.0.link.agent.prepare_shutdown()).await;
     }
 
-    /// Returns the number of mirrored volumes that have fewer copies in sync than they should.
-    pub fn degraded_mirrors(&self) -> u32 {
+    /// Counts the mirrored volumes that have problems.
+    pub fn troubled_mirrors(&self) -> TroubledMirrors {
         match self.leading() {
-            Some(leader) => leader.cluster().states().borrow().degraded_mirrors(),
-            None => self.0.link.degraded_mirrors.load(std::sync::atomic::Ordering::Relaxed),
-        }
-    }
-
-    /// Returns the number of mirrored volumes that their writers cannot mount.
-    pub fn unmountable_mirrors(&self) -> u32 {
-        match self.leading() {
-            Some(leader) => leader.cluster().states().borrow().unmountable_mirrors(),
-            None => (self.0.link.unmountable_mirrors).load(std::sync::atomic::Ordering::Relaxed),
-        }
-    }
-
-    /// Returns the number of mirrored volumes whose services would find no room after a failover.
-    pub fn cramped_mirrors(&self) -> u32 {
-        match self.leading() {
-            Some(leader) => leader.cluster().states().borrow().cramped_mirrors(),
-            None => self.0.link.cramped_mirrors.load(std::sync::atomic::Ordering::Relaxed),
+            Some(leader) => leader.cluster().states().borrow().troubled_mirrors(),
+            None => *self.0.link.troubled_mirrors.lock(),
         }
     }
 

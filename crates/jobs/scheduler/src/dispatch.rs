@@ -110,6 +110,7 @@ impl WorkState {
             WorkCommand::ConfirmNodeDead(node) => {
                 self.fence_node(node)?;
                 self.confirm_ends_on(node);
+                self.note_stopped_writers(node);
             }
             WorkCommand::Report { node, states } => self.report(node, states),
             WorkCommand::SetEligible { node, eligible } => self.set_eligible(node, eligible)?,

@@ -56,7 +56,9 @@ pub use mirrors::capacity::VolumeFootprint;
 pub use mirrors::options::*;
 pub use mirrors::records::*;
 pub use mirrors::summary::*;
-pub use mirrors::{ImageInspection, PlannedConversion, mirror_count_refusal, mirror_refusals, uncovered_image_volumes};
+pub use mirrors::{
+    ImageInspection, LapsedPromises, PlannedConversion, mirror_count_refusal, mirror_refusals, uncovered_image_volumes,
+};
 pub use monitoring::*;
 pub use network::*;
 pub use placement::relocation::{CANNOT_MOVE, RebalanceStep};

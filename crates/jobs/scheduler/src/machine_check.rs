@@ -66,6 +66,8 @@ impl MachineCheck {
     pub const MODULES: &str = "modules";
     /// A mirrored volume can be mounted. No other check affects the placement of copies.
     pub const MOUNT: &str = "mount";
+    /// The containers that use a mirrored volume can be frozen. Otherwise they hold the leader's lease.
+    pub const FREEZER: &str = "freezer";
 
     /// The time after which a node counts a trial as failed. It allows for an emulated machine.
     pub const TRIAL_TIME_MAX: Duration = Duration::from_secs(300);

@@ -212,10 +212,10 @@ impl Allocation {
         self.desired == DesiredStatus::Run && !self.state.status.is_terminal()
     }
 
-    /// Returns true if it has not ended, or must never run twice and was lost without proof of its end.
+    /// Returns true if it has not ended, or is exclusive or single and was lost without proof of its end.
     pub(crate) fn may_run(&self) -> bool {
         !self.state.status.is_terminal()
-            || (self.forbids_overlap() && self.state.status == ClientStatus::Lost && !self.fenced)
+            || ((self.exclusive || self.single) && self.state.status == ClientStatus::Lost && !self.fenced)
     }
 
     /// Returns its verdict, if that counts for its present deployment.

@@ -384,7 +384,10 @@ pub struct Allocation {
     /// It has no lease, and is replaced only when its end is known.
     #[serde(skip_serializing_if = "core::ops::Not::not")]
     pub single: bool,
-    /// It is exclusive or single, is lost, and is known not to run any more.
+    /// It has no lease, and is frozen when the promises of its mirrored volumes lapse. So it is replaced as soon as it is lost.
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    pub guarded: bool,
+    /// It is exclusive, single or guarded, is lost, and is known not to run any more.
     pub fenced: bool,
     /// The resources of each task.
     pub reserved: BTreeMap<String, ReservedResources>,

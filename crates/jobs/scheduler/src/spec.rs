@@ -171,14 +171,17 @@ impl JobSpec {
         matches!(kind, JobType::System | JobType::Sysbatch)
     }
 
-    /// Returns true if a group must never run twice: it, one of its tasks or the job has `meta { exclusive = "true" }`,
-    /// or it asks for a mirrored volume.
+    /// Returns true if a group must never run twice, because it is exclusive or asks for a mirrored volume.
+    pub fn runs_alone(&self, group: &TaskGroup) -> bool {
+        self.is_exclusive(group) || group.meta.mirrors.is_some()
+    }
+
+    /// Returns true if a group asks for a lease: it, one of its tasks or the job has `meta { exclusive = "true" }`.
     pub fn is_exclusive(&self, group: &TaskGroup) -> bool {
         let asks = |meta: &StringMap| meta.get("exclusive").is_some_and(|value| value == "true");
         asks(self.meta.entries())
             || asks(group.meta.entries())
             || group.tasks.iter().any(|task| asks(task.meta.entries()))
-            || group.meta.mirrors.is_some()
     }
 }
 

@@ -153,7 +153,17 @@ impl KubernetesClient {
 
     /// Deletes the object with this uid, if it exists, and no later one of its name.
     pub async fn delete_exactly(&self, path: &str, uid: &str) -> Result<(), KubernetesClientError> {
-        let options = serde_json::json!({"preconditions": {"uid": uid}});
+        self.delete_with(path, serde_json::json!({"preconditions": {"uid": uid}}))
+            .await
+    }
+
+    /// Does the same to a Pod, without waiting for its kubelet.
+    pub async fn delete_without_grace(&self, path: &str, uid: &str) -> Result<(), KubernetesClientError> {
+        let options = serde_json::json!({"preconditions": {"uid": uid}, "gracePeriodSeconds": 0});
+        self.delete_with(path, options).await
+    }
+
+    async fn delete_with(&self, path: &str, options: Value) -> Result<(), KubernetesClientError> {
         match self.ask(Method::DELETE, path, JSON, Some(&options)).await {
             Err(error) if matches!(error.status(), Some(StatusCode::NOT_FOUND | StatusCode::CONFLICT)) => Ok(()),
             deleted => deleted.map(drop),

@@ -27,6 +27,8 @@ use crate::key_store;
 
 /// The annotation of a Pod that must not run twice, or of a StorageClass whose Pods must not.
 pub(super) const ASKS: &str = "revoada.dev/fence";
+/// The annotation that the leader gives to a claim whose Pods rely on the promises of its mirrored volume.
+pub(super) const GUARDED: &str = "revoada.dev/promises";
 /// The CSI driver of the cluster's own volumes, and the provisioner of its classes.
 pub(super) const VOLUME_DRIVER: &str = "volumes.revoada.dev";
 /// The annotation of a node with its newest session.
@@ -196,18 +198,18 @@ impl FencedWork for FencedPods {
 }
 
 /// Returns true if a Pod or a StorageClass has the annotation.
-fn asks_for_fence(object: &Value) -> bool {
+pub(super) fn asks_for_fence(object: &Value) -> bool {
     object["metadata"]["annotations"][ASKS] == "true"
 }
 
 /// Returns true if any of these Pods, or the StorageClass of one of their volumes, has the annotation. The leader also gives
-/// it to the claims of mirrored volumes, because their class may lack it.
+/// it to the claims of mirrored volumes, because their class may lack it. A Pod whose claims are all guarded needs no fence.
 pub(super) async fn must_not_run_twice(api: &KubernetesClient, pods: &[Value]) -> Result<bool, KubernetesClientError> {
     if pods.iter().any(asks_for_fence) {
         return Ok(true);
     }
-    let claims: BTreeSet<String> = pods.iter().flat_map(claims).collect();
-    if claims.is_empty() {
+    let of_pods: BTreeSet<Vec<String>> = pods.iter().map(claims).filter(|own| !own.is_empty()).collect();
+    if of_pods.is_empty() {
         return Ok(false);
     }
     let classes = api
@@ -222,26 +224,27 @@ pub(super) async fn must_not_run_twice(api: &KubernetesClient, pods: &[Value]) -
     if classes.is_empty() && !has_own_volumes {
         return Ok(false);
     }
-    for claim in claims {
-        match api.get(&claim).await {
-            Ok(claim) if has_own_volumes && asks_for_fence(&claim) => return Ok(true),
-            Ok(claim)
-                if claim["spec"]["storageClassName"]
-                    .as_str()
-                    .is_some_and(|class| classes.contains(class)) =>
-            {
-                return Ok(true);
-            }
-            // It is created after the Pod, or was deleted.
-            Err(error) if error.status() != Some(StatusCode::NOT_FOUND) => return Err(error),
-            _ => {}
+    for own in of_pods {
+        let (mut asks, mut are_guarded) = (false, true);
+        for path in own {
+            let claim = match api.get(&path).await {
+                // It is created after the Pod, or was deleted.
+                Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => Value::Null,
+                claim => claim?,
+            };
+            let class = claim["spec"]["storageClassName"].as_str();
+            asks |= (has_own_volumes && asks_for_fence(&claim)) || class.is_some_and(|class| classes.contains(class));
+            are_guarded &= claim["metadata"]["annotations"][GUARDED] == "true";
+        }
+        if asks && !are_guarded {
+            return Ok(true);
         }
     }
     Ok(false)
 }
 
 /// Returns the paths of the claims of a Pod. Those that are created for it alone have its name in front.
-fn claims(pod: &Value) -> Vec<String> {
+pub(super) fn claims(pod: &Value) -> Vec<String> {
     let (namespace, name) = (text(&pod["metadata"]["namespace"]), text(&pod["metadata"]["name"]));
     let volumes = pod["spec"]["volumes"].as_array().into_iter().flatten();
     let claim = |volume: &Value| match volume["persistentVolumeClaim"]["claimName"].as_str() {

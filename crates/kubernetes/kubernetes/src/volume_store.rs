@@ -67,6 +67,10 @@ pub struct ListedVolume {
     pub mirrored_bytes: Option<u64>,
     /// The nodes on which a Pod can have it: its own, or those of its copies in sync. They may be down.
     pub nodes: BTreeSet<String>,
+    /// A new Pod relies on the promises of its copies, so its node needs no fence.
+    pub is_guarded: bool,
+    /// The nodes that it has left without their help, whose Pods have to be deleted.
+    pub deserted: BTreeSet<String>,
 }
 
 /// A Pod that mounts a volume.

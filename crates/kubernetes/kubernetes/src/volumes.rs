@@ -8,6 +8,7 @@
 
 mod claims;
 mod classes;
+mod deserted;
 mod labels;
 mod messages;
 mod node_service;

@@ -34,7 +34,8 @@ impl TaskRunner {
         if exit.message == CONTAINER_LOST {
             return Some(TaskInterruption::EngineCommand);
         }
-        if self.of.read(&|board| board.task(&self.name).has_lost_mount) {
+        let is_killed_by_guard = self.of.agent.volumes.mirrors.guard.has_killed(&self.of.id.to_string());
+        if (is_killed_by_guard && exit.code != 0) || self.of.read(&|board| board.task(&self.name).has_lost_mount) {
             return Some(TaskInterruption::Mirror);
         }
         let (control, of) = (run.container.as_ref()?, self.of.context());

@@ -15,6 +15,8 @@ const CGROUPS: &str = "/sys/fs/cgroup";
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// The line with which the process reports that all are paused. Any other is the reason why they are not.
 pub(super) const PAUSED: &str = "paused";
+/// The reason why a Pod is not paused within the limit.
+pub(super) const NOT_STOPPING: &str = "a process does not stop";
 
 fn record_of(agent: &Path) -> PathBuf {
     agent.join("frozen-pods")
@@ -36,7 +38,7 @@ pub(super) fn thaw_recorded(agent: &Path) -> io::Result<()> {
 fn freeze(groups: &PodGroups, deadline: Instant) -> io::Result<()> {
     while !groups.freeze()? {
         if Instant::now() >= deadline {
-            return Err(io::Error::other("a process does not stop"));
+            return Err(io::Error::other(NOT_STOPPING));
         }
         std::thread::sleep(POLL_INTERVAL);
     }

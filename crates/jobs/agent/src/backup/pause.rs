@@ -16,11 +16,12 @@ use tokio::process::{ChildStdin, ChildStdout, Command};
 use tokio::task::JoinHandle;
 
 use super::VolumeBackupError;
-use super::freeze::{PAUSED, thaw_recorded};
+use super::freeze::{NOT_STOPPING, PAUSED, thaw_recorded};
 use super::store::FOLDER;
 use crate::allocation::AgentShared;
 use crate::containers::engine::{EngineCallError, EngineClient};
 use crate::containers::run_apart;
+use crate::mirrors::guard::GuardedPause;
 use crate::settings::AgentRole;
 
 /// The most attempts to pause containers.
@@ -38,19 +39,24 @@ pub(super) struct ContainerPause {
     output: Option<ChildStdout>,
     /// Ends when the containers run again.
     resumed: JoinHandle<bool>,
+    /// The Pods that the guard of mirrored volumes pauses instead of the process.
+    guarded: GuardedPause,
 }
 
 impl ContainerPause {
     /// Begins to pause containers, for at most `limit`.
     pub fn begin(agent: &AgentShared, containers: &[&str], limit: Duration) -> io::Result<Self> {
         let gate = agent.pauses.close();
+        let guarded = agent.volumes.mirrors.guard.pause(containers, limit);
         let mut command = Command::new(&agent.settings.program);
         let helper = match agent.settings.role {
             AgentRole::Tasks => "pause",
             AgentRole::Volumes => "freeze",
         };
         command.args(["task", helper]).arg(&agent.settings.folder);
-        command.arg(milliseconds(limit).to_string()).args(containers);
+        command
+            .arg(milliseconds(limit).to_string())
+            .args(containers.iter().filter(|name| !guarded.has(name)));
         command
             .process_group(0)
             .stdin(Stdio::piped())
@@ -60,6 +66,7 @@ impl ContainerPause {
         Ok(Self {
             input: child.stdin.take(),
             output: child.stdout.take(),
+            guarded,
             resumed: tokio::spawn(async move {
                 let _closed = gate;
                 child.wait().await.is_ok_and(|status| status.success())
@@ -74,7 +81,8 @@ impl ContainerPause {
             BufReader::new(output).read_line(&mut line).await?;
         }
         match line.trim() {
-            PAUSED => Ok(()),
+            PAUSED if self.guarded.reached().await => Ok(()),
+            PAUSED => Err(VolumeBackupError::NotPaused(NOT_STOPPING.to_owned())),
             reason => Err(VolumeBackupError::NotPaused(reason.to_owned())),
         }
     }
@@ -82,6 +90,7 @@ impl ContainerPause {
     /// Waits until the containers run again.
     pub async fn end(mut self, agent: &AgentShared) {
         self.input = None;
+        drop(self.guarded);
         if !self.resumed.await.unwrap_or_default() {
             end_abandoned(agent).await;
         }

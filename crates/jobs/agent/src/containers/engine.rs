@@ -87,6 +87,8 @@ pub(crate) struct EngineClient {
     pub controllers: Vec<String>,
     /// It runs without root.
     pub is_rootless: bool,
+    /// It has systemd create the cgroups of its containers.
+    pub uses_systemd: bool,
     /// The folder of its images.
     pub store: PathBuf,
     /// A call has passed its time limit since the last check of its health.
@@ -164,6 +166,7 @@ impl EngineClient {
     fn read_info(&mut self, text: &str) -> bool {
         let info: Value = serde_json::from_str(text).unwrap_or_default();
         self.is_podman = info["host"].is_object();
+        self.uses_systemd = info["host"]["cgroupManager"] == "systemd" || info["CgroupDriver"] == "systemd";
         let version = if self.is_podman {
             self.controllers = Vec::deserialize(&info["host"]["cgroupControllers"]).unwrap_or_default();
             self.is_rootless = info["host"]["security"]["rootless"] == true;

@@ -20,7 +20,7 @@ pub(super) struct MachineTrial {
     pub run: fn(&AgentSettings) -> BoxFuture<'_, MachineCheck>,
 }
 
-pub(super) static TRIALS: [MachineTrial; 2] = [
+pub(super) static TRIALS: [MachineTrial; 3] = [
     MachineTrial {
         name: MachineCheck::MODULES,
         skipped: |settings| (settings.role == AgentRole::Volumes).then_some("Kubernetes has its own network"),
@@ -28,14 +28,33 @@ pub(super) static TRIALS: [MachineTrial; 2] = [
     },
     MachineTrial {
         name: MachineCheck::MOUNT,
-        skipped: |settings| match settings.mirror_key {
-            None => Some("an untrusted node holds no copies of mirrored volumes"),
-            Some(_) if !rustix::process::geteuid().is_root() => Some("mirrored volumes need a node that runs as root"),
-            Some(_) => None,
-        },
+        skipped: without_mirrors,
         run: |settings| Box::pin(mount_volume(settings)),
     },
+    MachineTrial {
+        name: MachineCheck::FREEZER,
+        skipped: without_mirrors,
+        run: |_| Box::pin(freeze_group()),
+    },
 ];
+
+fn without_mirrors(settings: &AgentSettings) -> Option<&'static str> {
+    match settings.mirror_key {
+        None => Some("an untrusted node holds no copies of mirrored volumes"),
+        Some(_) if !rustix::process::geteuid().is_root() => Some("mirrored volumes need a node that runs as root"),
+        Some(_) => None,
+    }
+}
+
+async fn freeze_group() -> MachineCheck {
+    const REMEDY: &str = "mount /sys/fs/cgroup writable, with cgroup v2 or the freezer of v1; until then, a service with a \
+                          mirrored volume needs half a minute to fail over from here";
+    let name = MachineCheck::FREEZER;
+    match revoada_system::task::blocking(crate::mirrors::guard::run_trial).await {
+        Ok(()) => MachineCheck::new(name, MachineCheckState::Passed, "containers can be frozen"),
+        Err(error) => MachineCheck::failed(name, format!("cannot freeze a cgroup: {error}"), REMEDY),
+    }
+}
 
 async fn set_rules(settings: &AgentSettings) -> MachineCheck {
     const REMEDY: &str = "run `modprobe -a nf_tables nft_chain_nat nft_nat nft_ct nft_numgen nft_reject_inet`; if the \

@@ -120,7 +120,7 @@ impl<'a> CopyKeeper<'a> {
             let has_other_duty = self.until_order(|order| duty_of(order) != duty);
             if duty == CopyDuty::Serve {
                 tokio::select! {
-                    _ = async { tokio::join!(self.follow_engine(), self.keep_mount()) } => {}
+                    _ = async { tokio::join!(self.follow_engine(), self.keep_mount(), self.watch_for_silence()) } => {}
                     () = has_other_duty => {}
                 }
                 continue;
@@ -153,6 +153,8 @@ impl<'a> CopyKeeper<'a> {
             }
             CopyDuty::Serve | CopyDuty::Keep => self.engine.stop().await?,
         }
+        // The next report confirms that to the leader.
+        self.node.guard.until_users_end(self.id).await;
         self.node.change_local(self.id, |local| *local = Default::default());
         *self.problems.lock() = CopyProblems::default();
         Ok(())

@@ -11,8 +11,11 @@ pub(crate) mod binding;
 pub mod copy;
 mod fill;
 pub(crate) mod folders;
+pub(crate) mod guard;
 pub(crate) mod machine;
 mod mount;
+mod silence;
+pub(crate) mod syncing;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -29,6 +32,7 @@ use revoada_system::task;
 use tokio::sync::watch;
 
 use self::copy::CopyKeeper;
+use self::guard::MirrorGuard;
 use crate::containers::{ContainerDrivers, recoverable};
 use crate::driver::{TaskProgress, TaskSetupError};
 use crate::pod_volumes::pod_mounts::PodMounts;
@@ -46,6 +50,8 @@ pub(crate) type RestartUsers<'a> = &'a (dyn Fn(&BTreeSet<WorkId>) + Send + Sync)
 struct LocalCopy {
     /// The volume is mounted from it, and has its files.
     is_ready: bool,
+    /// The epoch of that mount.
+    epoch: u64,
     /// The volume may be mounted from it, or is being mounted or unmounted.
     is_busy: bool,
     /// Its file system grows if it is mounted again. A starting task asks for that by clearing `is_ready`.
@@ -61,6 +67,8 @@ pub(crate) struct NodeMirrors {
     settings: Arc<AgentSettings>,
     containers: Arc<ContainerDrivers>,
     pods: Arc<PodMounts>,
+    /// Freezes the users of the volumes that are mounted here.
+    pub guard: Arc<MirrorGuard>,
     assignment: watch::Receiver<Arc<NodeAssignment>>,
     /// None until the node's disk was read.
     report: watch::Sender<Option<Arc<MirrorReport>>>,
@@ -88,12 +96,14 @@ impl NodeMirrors {
         settings: &Arc<AgentSettings>,
         containers: &Arc<ContainerDrivers>,
         pods: &Arc<PodMounts>,
+        guard: MirrorGuard,
         assignment: watch::Receiver<Arc<NodeAssignment>>,
     ) -> Self {
         Self {
             settings: Arc::clone(settings),
             containers: Arc::clone(containers),
             pods: Arc::clone(pods),
+            guard: Arc::new(guard),
             assignment,
             report: watch::Sender::default(),
             local: watch::Sender::default(),

@@ -12,7 +12,7 @@ use revoada_scheduler::{CopyOrder, CopyRole};
 use revoada_system::task;
 
 use super::copy::{CopyKeeper, ObservedEngine, RETRY};
-use super::{fill, folders};
+use super::{fill, folders, syncing};
 use crate::pod_volumes::plain_folders;
 use crate::settings::AgentRole;
 
@@ -110,16 +110,21 @@ impl CopyKeeper<'_> {
                 files = self.engine.mount() => files.map_err(MountFailure::Mount)?,
                 never = self.explain_wait() => match never {},
             };
-            self.fill(files).await.map_err(MountFailure::Fill)?;
+            self.fill(files.clone()).await.map_err(MountFailure::Fill)?;
             self.change_problems(|problems| problems.of_mount = None);
-            if !self.fresh_status().await.is_mounted {
+            let status = self.fresh_status().await;
+            if !status.is_mounted {
                 tokio::time::sleep(RELEASE_PAUSE).await;
                 continue;
             }
             *was_used = true;
-            self.node
-                .change_local(self.id, |local| (local.is_ready, local.obstacle) = (true, None));
-            let growth = self.until_mount_ends(remounted_at_bytes).await;
+            self.node.change_local(self.id, |local| {
+                (local.is_ready, local.epoch, local.obstacle) = (true, status.report.header.epoch, None);
+            });
+            let growth = tokio::select! {
+                growth = self.until_mount_ends(remounted_at_bytes) => growth,
+                never = syncing::keep(&self.node.settings, &files) => match never {},
+            };
             self.node
                 .change_local(self.id, |local| (local.is_ready, local.may_grow) = (false, false));
             if growth.is_some() {

@@ -74,7 +74,7 @@ fn command_of(line: &CommandLine) -> Command {
 }
 
 /// Waits until one of these can be read, and returns which can.
-fn readable(files: &[BorrowedFd<'_>], limit: Option<&Timespec>) -> Vec<bool> {
+pub(crate) fn readable(files: &[BorrowedFd<'_>], limit: Option<&Timespec>) -> Vec<bool> {
     let mut polled: Vec<PollFd<'_>> = files.iter().map(|file| PollFd::new(file, PollFlags::IN)).collect();
     let _ = poll(&mut polled, limit);
     polled.iter().map(|file| !file.revents().is_empty()).collect()

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use revoada_scheduler::{VolumeSource, VolumeStatus, engine_volume_name};
+use revoada_scheduler::{CopyOrder, VolumeSource, VolumeStatus, engine_volume_name, mirror_engine_name};
 
 use super::{NodeVolumes, is_in};
 use crate::containers::recoverable;
@@ -47,6 +47,19 @@ impl VolumeProvider for ExistingVolumes {
 
     async fn mirrored(&self, task: &TaskContext, engine_name: &str) -> Option<MirroredPlace> {
         self.0.mirrors.place_of(task, engine_name).await
+    }
+
+    async fn guard(
+        &self,
+        task: &TaskContext,
+        mirrored: &[&String],
+        progress: TaskProgress<'_>,
+    ) -> Result<Vec<String>, TaskSetupError> {
+        if mirrored.is_empty() {
+            return Ok(Vec::new());
+        }
+        let is_used = |order: &CopyOrder| mirrored.contains(&&mirror_engine_name(order.copy));
+        self.0.mirrors.guard_container(task, &is_used, progress).await
     }
 
     async fn is_still_provided(&self, engine_name: &str) -> bool {

@@ -86,6 +86,9 @@ impl NodeVolumes {
             });
             let pods = Arc::clone(&self.pods);
             task::blocking(move || pods.review(|mount| denied.get(&mount.of.volume).cloned())).await;
+            let state = self.pods.state();
+            let has_ended = |uid: &str| !state.borrow().mounts.values().any(|mount| mount.of.uid == uid);
+            self.mirrors.guard.release(has_ended).await;
             tokio::time::sleep(REVIEW_INTERVAL).await;
         }
     }

@@ -21,8 +21,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use revoada_core::text::shell_word;
 use revoada_scheduler::{
-    ImageFolder, MountedVolume, VolumeRecord, VolumeSource, VolumeStatus, engine_volume_name, engine_volume_prefix,
-    kept_copy_target, uncovered_image_volumes,
+    CopyDuty, CopyOrder, ImageFolder, MountedVolume, VolumeRecord, VolumeSource, VolumeStatus, engine_volume_name,
+    engine_volume_prefix, kept_copy_target, uncovered_image_volumes,
 };
 use revoada_system::durable_file::{self, FileReaders};
 
@@ -62,6 +62,8 @@ impl AllocationHook for VolumeHook {
     /// The volumes themselves outlive the allocation.
     async fn release(&self, allocation: &HookedAllocation<'_>) -> Result<(), HookError> {
         self.0.forget_mounts(allocation.allocation().id);
+        let own = allocation.allocation().id.to_string();
+        self.0.mirrors.guard.release(|id| id == own).await;
         Ok(())
     }
 }
@@ -150,6 +152,17 @@ impl VolumeProvider for VolumeHook {
 
     async fn mirrored(&self, task: &TaskContext, engine_name: &str) -> Option<MirroredPlace> {
         self.0.mirrors.place_of(task, engine_name).await
+    }
+
+    /// A task without a volume waits for those of the others.
+    async fn guard(
+        &self,
+        task: &TaskContext,
+        _: &[&String],
+        progress: TaskProgress<'_>,
+    ) -> Result<Vec<String>, TaskSetupError> {
+        let is_used = |order: &CopyOrder| order.duty == CopyDuty::Serve && order.users.contains(&task.of.allocation.id);
+        self.0.mirrors.guard_container(task, &is_used, progress).await
     }
 
     async fn is_still_provided(&self, engine_name: &str) -> bool {

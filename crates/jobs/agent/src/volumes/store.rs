@@ -20,6 +20,7 @@ use crate::containers::engine::{CHANGE_TIME, EngineCallError, EngineClient};
 use crate::containers::{ContainerDrivers, recoverable};
 use crate::driver::TaskSetupError;
 use crate::mirrors::NodeMirrors;
+use crate::mirrors::guard::MirrorGuard;
 use crate::pod_volumes::plain_folders;
 use crate::pod_volumes::pod_mounts::PodMounts;
 use crate::settings::{AgentRole, AgentSettings};
@@ -53,13 +54,14 @@ impl NodeVolumes {
         settings: &Arc<AgentSettings>,
         containers: &Arc<ContainerDrivers>,
         pods: PodMounts,
+        guard: MirrorGuard,
         assignment: watch::Receiver<Arc<NodeAssignment>>,
     ) -> Arc<Self> {
         let pods = Arc::new(pods);
         Arc::new(Self {
             settings: Arc::clone(settings),
             containers: Arc::clone(containers),
-            mirrors: NodeMirrors::new(settings, containers, &pods, assignment.clone()),
+            mirrors: NodeMirrors::new(settings, containers, &pods, guard, assignment.clone()),
             pods,
             assignment,
             report: watch::Sender::default(),

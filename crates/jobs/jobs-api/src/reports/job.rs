@@ -81,6 +81,7 @@ pub(super) fn report(
         problems: found,
     };
     report.state = job_state(&report, job, version);
+    report.problems.extend(problems::of_failover(state, job));
     if detail == ReportDetail::Groups {
         report.allocations.clear();
     }

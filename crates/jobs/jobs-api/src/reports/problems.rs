@@ -105,6 +105,19 @@ pub(super) fn of_placement(
     unplaced.into_iter().chain(waits).collect()
 }
 
+/// Returns a problem for each group that fails over slowly. It leaves the state of the job as it is.
+pub(super) fn of_failover(state: &WorkState, job: &JobRecord) -> impl Iterator<Item = JobProblem> {
+    let allocations = state.allocations_of_job(&job.key).filter(|one| one.exclusive);
+    let reasons = allocations.filter_map(|one| Some((&one.group, state.slow_failover_of(one)?)));
+    let problem = |(group, detail): (&String, String)| JobProblem {
+        kind: ProblemKind::SlowFailover,
+        group: group.clone(),
+        summary: format!("{group} fails over slowly"),
+        detail,
+    };
+    std::collections::BTreeMap::from_iter(reasons).into_iter().map(problem)
+}
+
 /// Returns the problem of a job whose newest version could not be deployed.
 pub(super) fn of_deployment(deployment: &JobDeployment, newest: &JobVersion) -> Option<JobProblem> {
     let has_failed = deployment.status == DeploymentStatus::Failed && deployment.job_version == newest.version;

@@ -35,6 +35,14 @@ pub(crate) async fn grow(call: &mut NomadCall, name: &str) -> NomadAnswer {
     execute(call, MirrorCommand::Grow { volume, size_bytes }).await
 }
 
+/// Restarts the services of a volume that hold the leader's lease, so that they rely on promises.
+pub(crate) async fn upgrade(call: &mut NomadCall, name: &str) -> NomadAnswer {
+    let volume = call.key_to_change(name)?;
+    let needed = NomadPermission::on_volume(AccessVerb::Update, VOLUMES, &volume);
+    call.authorize(audited("upgrade", &volume), needed).await?;
+    execute(call, MirrorCommand::Upgrade(volume)).await
+}
+
 /// Has a volume mounted on the node `?to=`, and its services run there.
 pub(crate) async fn place(call: &mut NomadCall, name: &str) -> NomadAnswer {
     let volume = call.key_to_change(name)?;

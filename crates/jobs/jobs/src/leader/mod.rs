@@ -227,7 +227,12 @@ impl TermLoop {
         }
         // A recovery without a quorum may have brought back old records of mirrored volumes.
         let cluster_epoch = settings.consensus.read_versioned(|version, _| version.epoch);
-        let begin = VolumeCommand::Mirror(MirrorCommand::BeginTerm { cluster_epoch });
+        let monitor = NodeMonitor::new(settings.election_timeout, storage.hold());
+        let promise_ms = revoada_core::timestamp::milliseconds(monitor.timing(&working).promise());
+        let begin = VolumeCommand::Mirror(MirrorCommand::BeginTerm {
+            cluster_epoch,
+            promise_ms,
+        });
         execute_at_start(&storage, &mut working, WorkCommand::Volume(begin), now_ns).await?;
         if let Some(restored) = restored.filter(|_| has_places) {
             backups::withdraw_restored_places(&*settings.keyspace, restored).await?;
@@ -244,7 +249,7 @@ impl TermLoop {
             began: Instant::now(),
             timing,
             restored,
-            monitor: parking_lot::Mutex::new(NodeMonitor::new(settings.election_timeout, storage.hold())),
+            monitor: parking_lot::Mutex::new(monitor),
             storage,
             commands: sender,
             batches: LongBatchSignal::new(LONG_BATCH_AFTER),

@@ -394,7 +394,7 @@ fn check_policies(group: &TaskGroup, job: &JobSpec, found: &mut JobFindings) {
         );
         check_update(update, found);
         found.require(
-            update.canary == 0 || !job.is_exclusive(group),
+            update.canary == 0 || !job.runs_alone(group),
             format_args!("An exclusive group cannot have canaries, which run beside the old replicas; set canary = 0"),
         );
         found.require(

@@ -291,7 +291,7 @@ impl WorkState {
 
     /// Returns an earlier launch that may still run, even a purged one, if it or the job is exclusive, or it is single.
     fn exclusive_overlap(&self, key: &NamespacedName, job: &JobSpec) -> Option<NamespacedName> {
-        let is_exclusive = |job: &JobSpec| job.task_groups.iter().any(|group| job.is_exclusive(group));
+        let is_exclusive = |job: &JobSpec| job.task_groups.iter().any(|group| job.runs_alone(group));
         let prefix = format!("{}/periodic-", key.name);
         for child in self.jobs_with_prefix(&key.namespace, prefix.clone()) {
             let version = self.newest_version(&child.key);

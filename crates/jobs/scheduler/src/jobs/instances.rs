@@ -143,7 +143,7 @@ impl JobPass<'_> {
     pub fn begin_group<'a>(&self, group: &'a TaskGroup, allocations: &[&Arc<Allocation>]) -> GroupPass<'a> {
         let job = &self.version.job;
         let is_exclusive =
-            job.is_exclusive(group) || allocations.iter().any(|one| one.forbids_overlap() && one.may_run());
+            job.runs_alone(group) || allocations.iter().any(|one| one.forbids_overlap() && one.may_run());
         GroupPass {
             group,
             updates: GroupUpdates::default(),
@@ -514,7 +514,8 @@ impl JobPass<'_> {
         let ports = self.state.assign_ports(&node.fingerprint.address, &ranking.ports);
         let range = self.state.range_for(&order.version.job, &group.name, node);
         let address = range.and_then(|_| self.state.acquire_address(crate::AddressOwner::Allocation(id)));
-        let exclusive = self.state.is_exclusive_instance(&order.version.job, group, order.index);
+        let is_alone = self.state.is_exclusive_instance(&order.version.job, group, order.index);
+        let guarded = self.state.is_guarded_on(node, &order.version.job, group, order.index);
         let allocation = self.state.write_allocation(Allocation {
             id,
             job: self.key.clone(),
@@ -530,8 +531,9 @@ impl JobPass<'_> {
             requires_pull: self
                 .state
                 .requires_pull(&order.version, group, previous, deployment.is_some()),
-            exclusive,
-            single: !exclusive && order.version.is_single_on(node, group, order.index),
+            exclusive: is_alone && !guarded,
+            guarded,
+            single: !is_alone && order.version.is_single_on(node, group, order.index),
             reserved: ranking.reserved_on(node),
             disk_mb: group.ephemeral_disk.size_mb,
             ports,

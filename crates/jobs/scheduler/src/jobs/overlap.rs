@@ -76,7 +76,7 @@ impl JobVersion {
 impl Allocation {
     /// Returns true if no other allocation of its instance may run beside it.
     pub const fn forbids_overlap(&self) -> bool {
-        self.exclusive || self.single
+        self.exclusive || self.single || self.guarded
     }
 
     /// Returns true if it is single, and was lost without proof of its end.
@@ -106,7 +106,9 @@ impl WorkState {
     pub(crate) fn is_single(&self, allocation: &Allocation, version: &JobVersion) -> bool {
         let group = version.job.group(&allocation.group);
         let place = self.get::<WorkNode>(&allocation.node).zip(group);
-        !allocation.exclusive && place.is_some_and(|(node, group)| version.is_single_on(node, group, allocation.index))
+        !allocation.exclusive
+            && !allocation.guarded
+            && place.is_some_and(|(node, group)| version.is_single_on(node, group, allocation.index))
     }
 
     /// Returns true if an instance of a version is single on some node.
@@ -124,7 +126,7 @@ impl WorkState {
             return Ok(version);
         }
         let (job, newest) = (&version.job, self.newest_version(&version.job.key()));
-        let needs_rule = |group: &TaskGroup| !job.is_exclusive(group) && self.may_be_single(&version, group, 0);
+        let needs_rule = |group: &TaskGroup| !job.runs_alone(group) && self.may_be_single(&version, group, 0);
         if newest.is_none_or(|newest| newest.job != *job) && job.task_groups.iter().any(needs_rule) {
             self.require_finished_upgrade("a new version of work that must never run twice")?;
         }

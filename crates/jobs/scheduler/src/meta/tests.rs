@@ -154,7 +154,7 @@ fn entries_that_were_written_by_hand_stay_as_they_are() {
         ..GroupFields::of_json(&json!({}))
     };
     assert_eq!(*group.meta, expected);
-    assert!(!document.is_from_compose() && document.is_exclusive(group));
+    assert!(!document.is_from_compose() && document.runs_alone(group));
 }
 
 #[test]

@@ -307,7 +307,7 @@ impl WorkState {
             if matches!(voters.len(), 1 | 2) {
                 let names = voters.iter().filter_map(|id| Some(self.member_node(*id)?.name.clone()));
                 warnings.insert(format!(
-                    "a mirrored volume lowers availability in this cluster: its service stops without a quorum, so it stops \
+                    "a mirrored volume lowers availability in this cluster: its service needs a quorum, so it stops \
                      if {} dies, even on a machine that survives; add a witness or a third voter",
                     Vec::from_iter(names).join(" or ")
                 ));

@@ -46,7 +46,7 @@ impl WorkState {
         bound.filter(|_| volume.status == VolumeStatus::Active)
     }
 
-    /// Returns the names of the nodes on which a Pod can have a volume, whether or not they answer.
+    /// Returns the names of the nodes on which a Pod can have a volume. They may be down, unless another one can take over.
     pub fn nodes_for_pods(&self, volume: &VolumeRecord) -> BTreeSet<String> {
         let nodes = match self.mirror_of(volume) {
             _ if self.wait_for_transfer(volume).is_some() => BTreeSet::new(),
@@ -54,7 +54,12 @@ impl WorkState {
             None => BTreeSet::from([volume.key.node]),
         };
         let name = |node: WorkId| Some(self.member_node(node)?.name.clone());
-        nodes.into_iter().filter_map(name).collect()
+        let deserted = self.deserted_by_pods(volume);
+        nodes
+            .into_iter()
+            .filter_map(name)
+            .filter(|name| !deserted.contains(name))
+            .collect()
     }
 
     fn create_bound_volume(

@@ -16,7 +16,16 @@ impl WorkState {
     pub(crate) fn run_mirror_command(&mut self, command: MirrorCommand) -> Result<(), WorkRefused> {
         match command {
             MirrorCommand::Report { node, report } => self.report_mirrors(node, report),
-            MirrorCommand::BeginTerm { cluster_epoch } => self.begin_mirror_term(cluster_epoch),
+            MirrorCommand::BeginTerm {
+                cluster_epoch,
+                promise_ms,
+            } => {
+                self.memory.mirrors.promise_ms = Some(promise_ms);
+                self.begin_mirror_term(cluster_epoch);
+            }
+            MirrorCommand::AcceptLapse(volume) => self.accept_lapse(volume),
+            MirrorCommand::NoteStop(node) => self.note_stopped_writers(node),
+            MirrorCommand::Upgrade(volume) => self.upgrade_now(self.mirror_to_change(&volume)?)?,
             MirrorCommand::Grow { volume, size_bytes } => {
                 let mut mirror = self.mirror_to_change(&volume)?;
                 self.grow_mirror(&mut mirror, size_bytes)?;

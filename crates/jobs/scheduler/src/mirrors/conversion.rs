@@ -97,6 +97,7 @@ impl WorkState {
             cluster_epoch: self.memory.mirrors.cluster_epoch,
             ..MirroredVolume::default()
         };
+        self.give_promises(&mut mirror.record);
         if let Some(node) = self.member_node(node).cloned()
             && let Some(first) = self.add_copy(&mut mirror, &node)
         {

@@ -1,7 +1,7 @@
 //! The choice of the node whose Pods may mount the volume of a PersistentVolume.
 //!
 //! A holder loses a mirrored volume only when it reports that it has unmounted it, when it is out of service, or when it is
-//! removed. Silence proves nothing.
+//! removed. Silence is enough only if its Pods rely on promises.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,8 +10,8 @@ use revoada_core::text::enumerated;
 
 use super::copies::unfit_reason;
 use crate::{
-    BoundVolume, MirroredVolume, NamespacedName, VolumeHolder, VolumeRecord, VolumeWish, WorkId, WorkNode,
-    WorkNodeStatus, WorkState,
+    BoundVolume, MirrorUpgrade, MirroredVolume, NamespacedName, VolumeHolder, VolumeRecord, VolumeWish, WorkId,
+    WorkNode, WorkNodeStatus, WorkState,
 };
 
 /// The time for which a volume whose holder was fenced waits for the next Pod. A writer that is chosen without it drops
@@ -82,15 +82,17 @@ impl WorkState {
     }
 
     fn dismiss_holder(&self, bound: &mut BoundVolume, tickets: &WishTickets) {
-        let Some(VolumeHolder { node, .. }) = bound.holder else {
+        let Some(VolumeHolder { node, ticket }) = bound.holder else {
             return;
         };
         let memory = &self.memory.mirrors;
-        let has_unmounted = memory.wishes.contains_key(&node) && !tickets.contains_key(&node);
+        let has_unmounted = memory.wishes.contains_key(&node) && tickets.get(&node) != Some(&ticket);
         // Nobody else can write to an ordinary volume, and a restore on another node must not wait for a dead one.
         let is_gone =
             (self.member_node(node)).is_none_or(|node| node.status == WorkNodeStatus::Down && bound.mirror.is_none());
-        if memory.out_of_service.contains(&node) {
+        let mirror = self.mirror_named(&bound.volume.namespace, &bound.volume.name);
+        let is_deserted = bound.is_guarded && mirror.is_some_and(|one| self.deserted_nodes(one).contains(&node));
+        if is_deserted || memory.out_of_service.contains(&node) {
             (bound.holder, bound.fenced_ns) = (None, Some(self.now_ns()));
         } else if has_unmounted || is_gone {
             bound.holder = None;
@@ -106,13 +108,48 @@ impl WorkState {
                 bound.waiting.insert(id, obstacle);
                 continue;
             }
-            (bound.holder, bound.fenced_ns) = (Some(VolumeHolder { node: id, ticket }), None);
+            let holder = Some(VolumeHolder { node: id, ticket });
             let NamespacedName { namespace, name } = &bound.volume;
             if let Some(options) = bound.mirror.filter(|_| self.mirror_named(namespace, name).is_none()) {
                 let mirror = self.new_mirror(bound.volume.clone(), options, id);
                 self.write_mirror(mirror);
             }
+            if bound.holder != holder {
+                bound.is_guarded = self.prepare_for_pods(bound) && node.can_freeze();
+            }
+            (bound.holder, bound.fenced_ns) = (holder, None);
         }
+    }
+
+    /// Uses the moment between two holders for the upgrade of a volume. Returns true if the next Pods can rely on promises.
+    fn prepare_for_pods(&mut self, bound: &BoundVolume) -> bool {
+        let Some(mirror) = self.mirror_named(&bound.volume.namespace, &bound.volume.name) else {
+            return false;
+        };
+        let mut mirror = (**mirror).clone();
+        self.begin_unmount_for_upgrade(&mut mirror);
+        let has_promises = mirror.record.promise_ms.is_some() || mirror.upgrade.is_some();
+        self.write_mirror(mirror);
+        has_promises
+    }
+
+    /// Returns the names of the nodes whose Pods have lost a volume, and have to be deleted without their help.
+    pub fn deserted_by_pods(&self, volume: &VolumeRecord) -> BTreeSet<String> {
+        let mirror = self.mirror_of(volume).filter(|one| one.record.promise_ms.is_some());
+        let nodes = mirror.into_iter().flat_map(|mirror| {
+            let holder = self.holder_of(&mirror.volume);
+            (self.deserted_nodes(mirror).into_iter()).filter(move |node| Some(*node) != holder)
+        });
+        nodes
+            .filter_map(|node| Some(self.member_node(node)?.name.clone()))
+            .collect()
+    }
+
+    /// Returns true if a new Pod that mounts a volume relies on promises, on whichever node it runs.
+    pub fn guards_pods(&self, volume: &VolumeRecord) -> bool {
+        let can_freeze = |node| self.member_node(node).is_none_or(|node| node.can_freeze());
+        let mirror = self.mirror_of(volume).filter(|_| !self.is_upgrading());
+        mirror.is_some_and(|mirror| mirror.served().all(|(_, copy)| can_freeze(copy.node)))
     }
 
     /// Returns the reason why a node cannot have a volume now.
@@ -144,7 +181,9 @@ impl WorkState {
 
     fn copy_in_sync_obstacle(&self, mirror: &MirroredVolume, node: &WorkNode) -> Option<String> {
         let possible = mirror.possible_writers();
-        if possible.contains(&node.id) {
+        if mirror.upgrade == Some(MirrorUpgrade::Stopping) {
+            return Some("it is being upgraded".to_owned());
+        } else if possible.contains(&node.id) {
             return None;
         }
         let names = (possible.iter()).filter_map(|id| Some(self.member_node(*id)?.name.clone()));

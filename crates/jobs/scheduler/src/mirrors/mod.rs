@@ -1,8 +1,8 @@
 //! The decisions about mirrored volumes.
 //!
 //! A volume stays mounted on its writer, whether or not a task uses it, so resyncs, backups and updates need no special case.
-//! An allocation is placed on a node with a copy in sync, and the writer follows it there. The users of a volume are
-//! exclusive and on one node, so a new writer never begins while a task of the old one may run.
+//! An allocation is placed on a node with a copy in sync, and the writer follows it there. The users of a volume are on
+//! one node. A new writer never begins while a task of the old one may run: they rely on [`promises`], or else hold a lease.
 //!
 //! After each run of the scheduler, every volume is compared with its nodes and its users. As with jobs, that step reads only
 //! records, so it can run any number of times.
@@ -16,8 +16,10 @@ mod conversion;
 mod copies;
 mod holders;
 mod kept;
+mod leases;
 pub(crate) mod options;
 mod placement;
+mod promises;
 pub(crate) mod records;
 mod recovery;
 mod relocation;
@@ -25,6 +27,7 @@ mod replacement;
 mod reports;
 mod room;
 pub(crate) mod summary;
+mod upgrade;
 mod views;
 mod writer;
 
@@ -36,12 +39,13 @@ pub use admission::{ImageInspection, mirror_count_refusal, mirror_refusals, unco
 pub use conversion::PlannedConversion;
 use imbl::OrdMap;
 pub(crate) use placement::MirrorPin;
+pub use promises::LapsedPromises;
 
 use crate::volumes::commands::as_arguments;
 use crate::volumes::data_claims::{ALLOCATION_INDEX, NAMED_VOLUME, volumes_of};
 use crate::{
     CopyDuty, CopyId, JobSpec, MirrorOptions, MirrorReport, MirroredVolume, NamespacedName, PlacedCopy, TaskGroup,
-    VolumeRecord, WorkId, WorkNode, WorkNodeStatus, WorkState,
+    TroubledMirrors, VolumeRecord, WorkId, WorkNode, WorkNodeStatus, WorkState,
 };
 
 /// The most times that one run compares a volume. Each step may allow the next one.
@@ -58,6 +62,8 @@ pub(crate) struct MirrorMemory {
     out_of_service: BTreeSet<WorkId>,
     /// The cluster's epoch of recoveries.
     cluster_epoch: u64,
+    /// The duration of a promise; none until the term has begun.
+    promise_ms: Option<u64>,
     /// The time at which a volume has to be compared without a command.
     pub(crate) due_ns: Option<u64>,
 }
@@ -79,8 +85,7 @@ impl MirroredVolume {
 
     /// Returns true if its writer has mounted it. Of a node that does not report that, only the open epoch is known.
     fn is_mounted(&self) -> bool {
-        let is_open = self.record.opened_epoch == self.record.epoch && !self.record.clean;
-        is_open && (self.writer()).is_some_and(|writer| writer.is_mounted.unwrap_or(writer.problem.is_none()))
+        self.is_open() && (self.writer()).is_some_and(|writer| writer.is_mounted.unwrap_or(writer.problem.is_none()))
     }
 
     fn is_in_sync(&self, copy: CopyId) -> bool {
@@ -168,7 +173,7 @@ impl WorkState {
 
     /// Returns true if an instance must never run twice.
     pub(crate) fn is_exclusive_instance(&self, job: &JobSpec, group: &TaskGroup, index: u32) -> bool {
-        job.is_exclusive(group) || !self.mirrors_of(job, group, index).is_empty()
+        job.runs_alone(group) || !self.mirrors_of(job, group, index).is_empty()
     }
 
     /// Returns a node, unless it was removed.
@@ -192,18 +197,19 @@ impl WorkState {
         self.usable_copies(mirror).count() < mirror.options.copies as usize
     }
 
-    /// Returns the number of mirrored volumes that have fewer copies in sync than they should.
-    pub fn degraded_mirrors(&self) -> u32 {
-        let degraded = self.live_mirrors().filter(|mirror| self.is_degraded(mirror));
-        degraded
-            .filter(|mirror| !self.is_successor(mirror) && !self.is_kept(mirror))
-            .count() as u32
-    }
-
-    /// Returns the number of mirrored volumes that their writers cannot mount.
-    pub fn unmountable_mirrors(&self) -> u32 {
-        let failing = self.live_mirrors().filter(|mirror| mirror.mount_failure.is_some());
-        failing.filter(|mirror| !self.is_successor(mirror)).count() as u32
+    /// Counts the mirrored volumes that have problems.
+    pub fn troubled_mirrors(&self) -> TroubledMirrors {
+        let count = |has_it: &dyn Fn(&MirroredVolume) -> bool| {
+            let troubled = self.live_mirrors().filter(|mirror| has_it(mirror));
+            troubled.filter(|mirror| !self.is_successor(mirror)).count() as u32
+        };
+        TroubledMirrors {
+            degraded: count(&|mirror| self.is_degraded(mirror) && !self.is_kept(mirror)),
+            unmountable: count(&|mirror| mirror.mount_failure.is_some()),
+            stalled: count(&|mirror| mirror.writer().is_some_and(|writer| writer.is_stalled)),
+            leased: count(&|mirror| self.lease_reason(mirror).is_some()),
+            cramped: count(&|mirror| self.homeless_amount(mirror).is_some()),
+        }
     }
 
     /// Returns true once a time span has passed, and otherwise has the volumes compared again then.
@@ -268,6 +274,8 @@ impl WorkState {
             self.set_namesakes_aside(&mirror.volume, mirror.record.id);
             self.advance_copies(&mut mirror);
             self.advance_writer(&mut mirror);
+            self.advance_upgrade(&mut mirror);
+            self.follow_mounts(&mut mirror);
         }
         self.write_mirror(mirror)
     }

@@ -97,6 +97,9 @@ impl WorkState {
         let sentence = if let Some(sentence) = record.and_then(|record| self.wait_for_transfer(record)) {
             nodes.clear();
             sentence
+        } else if mirror.upgrade == Some(crate::MirrorUpgrade::Stopping) {
+            nodes.clear();
+            format!("waits for the end of the other users of its volume {name}, which is being upgraded")
         } else if let Some(reason) = self.unavailability(mirror) {
             format!("waits for its volume {name}: {reason}")
         } else if let Some(user) = user {
@@ -171,6 +174,7 @@ impl WorkState {
             if let Some(conversion) = &mut mirror.conversion {
                 conversion.former_users.remove(&allocation.id);
             }
+            self.upgrade_if_unused(&mut mirror);
             mirror.users.insert(allocation.id);
             self.write_mirror(mirror);
         }

@@ -7,7 +7,10 @@ use core::net::SocketAddr;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-pub use revoada_mirror::{CopyHeader, CopyId, CopyReport, CopyRole, MirrorRecord, VolumeId};
+pub use revoada_mirror::{
+    CopyHeader, CopyId, CopyReport, CopyRole, MirrorRecord, MountEpochs, STOPPED_AFTER_SILENCE_MS, UNCONFIRMED_MS_MAX,
+    UserGuard, UserState, VolumeId,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::{JobVersion, MirrorOptions, NamespacedName, RecordIndexes, VolumeKey, WorkId};
@@ -73,6 +76,12 @@ pub struct MirroredVolume {
     pub vacated: Option<WorkId>,
     /// The time since which the writer is asked to unmount it, so that another copy can take over without a resync.
     pub handover_since_ns: Option<u64>,
+    /// The nodes on which users that rely on promises may run: the writer's, or a former one's until the next has opened.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub unstopped: BTreeSet<WorkId>,
+    /// Its switch to promises, if that has begun.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub upgrade: Option<MirrorUpgrade>,
     /// The findings of its writer.
     pub findings: WriterFindings,
     /// The cluster's epoch of recoveries in which the record is known to be current.
@@ -82,6 +91,19 @@ pub struct MirroredVolume {
     pub chosen_ns: Option<u64>,
     /// Its nodes delete their copies. The record ends with the last one.
     pub is_deleting: bool,
+}
+
+/// A step of the switch from the leader's lease to promises.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum MirrorUpgrade {
+    /// Its users stop, and it gets no new ones.
+    Stopping,
+    /// Its writer unmounts it. New users wait for the next mount.
+    Unmounting {
+        /// The beginning of this step.
+        since_ns: u64,
+    },
 }
 
 /// The things that only the writer of a volume notices.
@@ -114,6 +136,9 @@ pub struct PlacedCopy {
     pub problem: Option<String>,
     /// The error keeps its engine from running, or the volume from being mounted.
     pub is_broken: bool,
+    /// Its engine is silent, or its disk has stopped completing requests. It is broken too.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_stalled: bool,
     /// As [`ReportedCopy::is_mounted`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub is_mounted: Option<bool>,
@@ -252,6 +277,9 @@ pub struct ReportedCopy {
     pub problem: Option<String>,
     /// Several attempts in a row to mount it have failed.
     pub cannot_mount: bool,
+    /// Its engine runs, and has not answered for a long time.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_silent: bool,
     /// The volume is mounted from it; none from a node of version 0.8.0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub is_mounted: Option<bool>,
@@ -275,7 +303,15 @@ pub enum MirrorCommand {
     BeginTerm {
         /// The epoch.
         cluster_epoch: u64,
+        /// The duration of a promise that suits the cluster's heartbeats.
+        promise_ms: u64,
     },
+    /// Applies the proposal of a writer to drop copies whose promises are running out.
+    AcceptLapse(VolumeId),
+    /// Records that a node has been silent for [`STOPPED_AFTER_SILENCE_MS`].
+    NoteStop(WorkId),
+    /// Restarts the users of a volume that hold the leader's lease, so that they rely on promises.
+    Upgrade(NamespacedName),
     /// Enlarges a volume.
     Grow {
         /// The volume.

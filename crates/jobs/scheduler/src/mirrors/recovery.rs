@@ -26,6 +26,10 @@ impl WorkState {
 
     fn distrust(&mut self, mut mirror: MirroredVolume) {
         mirror.record.begin_recovery();
+        // Any of them may have become the writer since.
+        if !self.is_upgrading() {
+            mirror.unstopped.extend(mirror.copies.values().map(|copy| copy.node));
+        }
         (mirror.relocation, mirror.handover_since_ns) = (None, None);
         mirror.cluster_epoch = mirror.cluster_epoch.max(self.memory.mirrors.cluster_epoch);
         // An operator may have continued with a retired copy since. Those that are not needed are found again later.

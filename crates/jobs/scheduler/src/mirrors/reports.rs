@@ -46,12 +46,15 @@ fn take_report(mirror: &mut MirroredVolume, node: &WorkNode, id: CopyId, reporte
         .filter(|header| header.copy == id)
         .map(|header| header.image)
         .or(copy.image);
-    let problem = reported
-        .problem
-        .as_ref()
-        .or(of_engine.and_then(|report| report.problem.as_ref()));
+    let stall = match of_engine.is_some_and(|report| report.is_disk_stalled) {
+        _ if reported.is_silent => Some("its engine does not answer"),
+        true => Some("its disk has stopped completing requests"),
+        false => None,
+    };
+    let problem = (stall.or(reported.problem.as_deref())).or(of_engine.and_then(|report| report.problem.as_deref()));
     copy.problem = problem.map(|problem| bounded_text(problem, TASK_MESSAGE_BYTES_MAX));
-    copy.is_broken = reported.problem.is_some() && (reported.port == 0 || reported.cannot_mount);
+    copy.is_stalled = stall.is_some();
+    copy.is_broken = copy.is_stalled || (reported.problem.is_some() && (reported.port == 0 || reported.cannot_mount));
     copy.is_mounted = reported.is_mounted;
     if mirror.record.writer == Some(id) {
         note_mount(mirror);
@@ -59,7 +62,9 @@ fn take_report(mirror: &mut MirroredVolume, node: &WorkNode, id: CopyId, reporte
     let Some(report) = of_engine.filter(|_| mirror.record.writer == Some(id)) else {
         return;
     };
-    if let Some(proposal) = report.proposal.as_ref().filter(|proposal| proposal.copy == id) {
+    // The monitor of nodes decides when copies that have only fallen silent are dropped.
+    let proposal = report.proposal.as_ref().filter(|_| report.lapsing.is_empty());
+    if let Some(proposal) = proposal.filter(|proposal| proposal.copy == id) {
         // The writer learns the outcome from its next record.
         let _ = mirror.record.apply(proposal);
     }
@@ -76,7 +81,7 @@ fn take_report(mirror: &mut MirroredVolume, node: &WorkNode, id: CopyId, reporte
 /// Notes whether the writer, which has just reported, can mount the volume.
 fn note_mount(mirror: &mut MirroredVolume) {
     let failure = mirror.writer().and_then(|writer| {
-        let problem = writer.problem.as_ref()?;
+        let problem = writer.problem.as_ref().filter(|_| !writer.is_stalled)?;
         Some(format!("the mount on {} has failed: {problem}", writer.node_name))
     });
     if mirror.is_mounted() && !(mirror.awaits_files() && failure.is_some()) {

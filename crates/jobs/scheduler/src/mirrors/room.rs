@@ -72,7 +72,7 @@ impl WorkState {
     }
 
     /// Returns the resources of a volume's users, if it has other usable copies, and none of their nodes has room for them.
-    fn homeless_amount(&self, mirror: &MirroredVolume) -> Option<ResourceAmount> {
+    pub(super) fn homeless_amount(&self, mirror: &MirroredVolume) -> Option<ResourceAmount> {
         let users = mirror.users.iter().filter_map(|id| self.get::<Allocation>(id));
         let users = Vec::from_iter(users.filter(|user| user.is_live()));
         let home = users.first()?.node;
@@ -90,11 +90,5 @@ impl WorkState {
             "no other node with a copy has room for its services, which reserve {memory_mb} MiB and {cpu_mhz} MHz, so they \
              cannot fail over; make room on one, or lower their reservations"
         ))
-    }
-
-    /// Returns the number of mirrored volumes whose users would find no room after a failover.
-    pub fn cramped_mirrors(&self) -> u32 {
-        let cramped = self.live_mirrors().filter_map(|mirror| self.homeless_amount(mirror));
-        cramped.count() as u32
     }
 }

@@ -9,6 +9,31 @@ use crate::{CopyId, WorkId};
 /// The part of a resync that is done, in percent, by the id of the copy that receives it.
 pub type ResyncPercents = BTreeMap<CopyId, u8>;
 
+/// The numbers of mirrored volumes with each kind of problem. The fields are part of the answer to a heartbeat.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TroubledMirrors {
+    /// They have fewer copies in sync than they should.
+    #[serde(rename = "degraded_mirrors", skip_serializing_if = "is_zero")]
+    pub degraded: u32,
+    /// Their writers cannot mount them.
+    #[serde(rename = "unmountable_mirrors", skip_serializing_if = "is_zero")]
+    pub unmountable: u32,
+    /// The engines or the disks of their writers do not answer.
+    #[serde(rename = "stalled_mirrors", skip_serializing_if = "is_zero")]
+    pub stalled: u32,
+    /// Their users hold the leader's lease without having asked for it.
+    #[serde(rename = "leased_mirrors", skip_serializing_if = "is_zero")]
+    pub leased: u32,
+    /// Their users would find no room after a failover.
+    #[serde(rename = "cramped_mirrors", skip_serializing_if = "is_zero")]
+    pub cramped: u32,
+}
+
+fn is_zero(count: &u32) -> bool {
+    *count == 0
+}
+
 /// The copies of a mirrored volume.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -29,6 +54,12 @@ pub struct MirrorSummary {
     /// Its writer cannot mount or fill it. `problem` has the reason.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub cannot_mount: bool,
+    /// It is being switched to promises.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_upgrading: bool,
+    /// The reason why its services fail over slowly, with the remedy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub slow_failover: Option<String>,
     /// The reason why it cannot be used or lacks copies, with the remedy.
     pub problem: Option<String>,
 }

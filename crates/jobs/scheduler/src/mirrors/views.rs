@@ -10,7 +10,8 @@ use super::copies::unfit_reason;
 use crate::nodes::assignments::version_for_agent;
 use crate::{
     CopyCondition, CopyDuty, CopyId, CopyLabel, CopyOrder, CopyPeer, CopySummary, JobVersion, MIRROR_KEY_ATTRIBUTE,
-    MirrorSummary, MirroredVolume, PlacedCopy, StandbyGroup, VolumeRecord, WorkId, WorkNode, WorkNodeStatus, WorkState,
+    MirrorSummary, MirrorUpgrade, MirroredVolume, PlacedCopy, StandbyGroup, VolumeRecord, WorkId, WorkNode,
+    WorkNodeStatus, WorkState,
 };
 
 impl WorkState {
@@ -53,6 +54,9 @@ impl WorkState {
         let conversion = mirror.conversion.as_ref().filter(|one| !one.is_filled);
         let original = conversion.and_then(|one| self.get::<VolumeRecord>(&one.original));
         let may_fill = conversion.is_none_or(|one| one.former_users.is_empty() && original.is_some());
+        let is_unmounting =
+            mirror.handover_since_ns.is_some() || matches!(mirror.upgrade, Some(MirrorUpgrade::Unmounting { .. }));
+        let may_mount = !is_unmounting && !mirror.awaits_former_writer();
         let others = mirror.served().filter(|(other, _)| *other != id);
         let standby = self.mirror_users(&mirror.volume).into_iter().map(|user| StandbyGroup {
             version: version_for_agent(&user.version),
@@ -63,7 +67,7 @@ impl WorkState {
             peers: others
                 .filter_map(|(other, copy)| Some((other, self.copy_peer(mirror, copy)?)))
                 .collect(),
-            should_mount: mirror.record.writer == Some(id) && mirror.handover_since_ns.is_none() && may_fill,
+            should_mount: mirror.record.writer == Some(id) && may_mount && may_fill,
             fill_from: original.map(|original| original.engine_name.clone()),
             standby: standby.collect(),
             ..order
@@ -208,6 +212,7 @@ impl WorkState {
             mirror.findings.growth_awaits_start.then(|| advice.to_owned())
         };
         self.unavailability(mirror)
+            .or_else(|| self.wait_for_former_writer(mirror))
             .or_else(|| mirror.mount_failure.clone())
             .or(failed)
             .or_else(unplaced)
@@ -248,6 +253,8 @@ impl WorkState {
             moving_to: destination.map(|node| node.name.clone()),
             move_failure: mirror.move_failure.clone(),
             cannot_mount: mirror.mount_failure.is_some(),
+            is_upgrading: mirror.upgrade.is_some(),
+            slow_failover: self.slow_failover(mirror),
             problem: self.mirror_problem(mirror),
         }
     }

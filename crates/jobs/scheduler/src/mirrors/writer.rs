@@ -49,7 +49,10 @@ impl WorkState {
         let users = mirror.users.iter().filter_map(|id| self.get::<Allocation>(id));
         let users: Vec<Arc<Allocation>> = users.cloned().collect();
         for user in users.iter().filter(|user| !possible.contains(&user.node)) {
-            self.displace(user.id);
+            match user.guarded && mirror.is_stalled_on(user.node) {
+                true => self.leave_to_guard(user),
+                false => self.displace(user.id),
+            }
         }
         let user_node = users.first().map(|user| user.node);
         let wanted = match user_node.or_else(|| self.holder_of(&mirror.volume)) {
@@ -61,20 +64,19 @@ impl WorkState {
             mirror.handover_since_ns = None;
             return;
         };
-        let is_mounted = mirror.record.formatted && !mirror.record.clean;
-        if is_mounted
-            && mirror
-                .writer()
-                .is_some_and(|writer| self.is_node_ready(writer.node) && !writer.is_broken)
-        {
-            let since_ns = *mirror.handover_since_ns.get_or_insert(self.now_ns());
-            if !self.has_lasted(since_ns, HANDOVER_TIME_MAX) {
-                return;
-            }
-        }
-        if mirror.record.promote(wanted).is_ok() {
+        let since_ns = mirror.handover_since_ns.unwrap_or(self.now_ns());
+        if !self.may_end_mount(mirror, since_ns) {
+            mirror.handover_since_ns = Some(since_ns);
+        } else if mirror.record.promote(wanted).is_ok() {
             mirror.handover_since_ns = None;
         }
+    }
+
+    /// Returns true unless a writer, which was asked at `since_ns`, may still unmount its volume cleanly.
+    pub(super) fn may_end_mount(&mut self, mirror: &MirroredVolume, since_ns: u64) -> bool {
+        let is_mounted = mirror.record.formatted && !mirror.record.clean;
+        let can_unmount = (mirror.writer()).is_some_and(|writer| self.is_node_ready(writer.node) && !writer.is_broken);
+        !(is_mounted && can_unmount) || self.has_lasted(since_ns, HANDOVER_TIME_MAX)
     }
 
     /// Returns the copy that should take over a volume which no allocation mounts; none if its writer stays.

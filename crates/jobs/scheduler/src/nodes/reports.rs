@@ -17,7 +17,7 @@ impl WorkState {
         for (id, mut state) in states {
             let Some(mut before) = self
                 .get::<Allocation>(&id)
-                .filter(|one| one.node == node && one.may_run())
+                .filter(|one| one.node == node && (one.may_run() || one.is_left_to_guard()))
                 .cloned()
             else {
                 continue;

@@ -35,7 +35,10 @@ pub struct BoundVolume {
     pub holder: Option<VolumeHolder>,
     /// The nodes that ask for it in vain, each with the reason. If the holder is among them, its Pods have to end.
     pub waiting: BTreeMap<WorkId, String>,
-    /// The time at which its holder went out of service, until it has another one.
+    /// The holder's guard freezes its Pods when the promises lapse.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_guarded: bool,
+    /// The time at which its holder went down or out of service, until it has another one.
     pub fenced_ns: Option<u64>,
 }
 

@@ -174,7 +174,9 @@ impl WorkState {
                 .holder_of(&transfer.volume)
                 .and_then(|node| self.get::<WorkNode>(&node));
             let is_held = holder.is_some_and(|node| node.status != WorkNodeStatus::Down);
-            is_held || !self.allocations_using(record).is_empty()
+            // The machines of a cluster that is restored elsewhere would keep their own leader, however long this one waits.
+            let has_lost_users = !transfer.precedes_snapshot && self.may_have_lost_users(record);
+            is_held || has_lost_users || !self.allocations_using(record).is_empty()
         })
     }
 

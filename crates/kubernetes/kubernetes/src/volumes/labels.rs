@@ -58,6 +58,8 @@ mod tests {
                 claim: String::new(),
             }),
             mirrored_bytes: None,
+            is_guarded: false,
+            deserted: BTreeSet::new(),
             nodes: nodes.iter().map(|node| (*node).to_owned()).collect(),
         };
         let labels = json!({"zone": "a", "volumes.revoada.dev/kept": "", "volumes.revoada.dev/stale": ""});

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::claims::{self, ClaimRefusal, NewVolume, PROVISIONED_BY};
 use super::{DRIVER, classes, labels, name_of, text};
-use crate::fencing::ASKS;
+use crate::fencing::{ASKS, GUARDED};
 use crate::volume_store::{ListedVolume, VolumeBinding, VolumeHandle};
 use crate::watched::Objects;
 
@@ -60,6 +60,8 @@ pub(super) enum StorageStep {
         handle: VolumeHandle,
         persistent_volume: String,
     },
+    /// Deletes the Pods of a node that have only the claims with these paths.
+    Desert { node: String, claims: BTreeSet<String> },
     /// Deletes a released PersistentVolume, and its volume if the record names it.
     Reclaim {
         persistent_volume: Arc<Value>,
@@ -73,9 +75,17 @@ pub(super) fn claim_path(named: &Value) -> String {
     format!("/api/v1/namespaces/{namespace}/persistentvolumeclaims/{name}")
 }
 
-/// Returns the patch that has the Pods of a claim fenced, whatever becomes of its class.
-pub(super) fn fence_patch(claim: &Value) -> Value {
-    json!({"metadata": {"uid": claim["metadata"]["uid"], "annotations": {ASKS: "true"}}})
+/// Returns the patch that has the Pods of a mirrored claim guarded or else fenced, whatever becomes of its class; none if the
+/// claim says that already.
+pub(super) fn fence_patch(claim: &Value, volume: &ListedVolume) -> Option<Value> {
+    let (annotations, guarded) = (
+        &claim["metadata"]["annotations"],
+        json!(volume.is_guarded.then_some("true")),
+    );
+    let is_due = volume.mirrored_bytes.is_some() && (annotations[ASKS] != "true" || annotations[GUARDED] != guarded);
+    is_due.then(
+        || json!({"metadata": {"uid": claim["metadata"]["uid"], "annotations": {ASKS: "true", GUARDED: guarded}}}),
+    )
 }
 
 /// Returns true if Kubernetes asks this driver to delete a PersistentVolume.
@@ -100,10 +110,12 @@ pub(super) fn plan(state: &StorageState) -> Vec<StorageStep> {
         let missing = driver.into_iter().chain(missing.map(|class| (classes::CLASSES, class)));
         steps.extend(missing.map(|(collection, object)| StorageStep::Create { collection, object }));
     }
-    steps.extend(state.nodes.iter().filter_map(|(name, node)| {
-        let (path, change) = (format!("/api/v1/nodes/{name}"), labels::change(node, &state.volumes)?);
-        Some(StorageStep::Patch { path, change })
-    }));
+    steps.extend(
+        state
+            .nodes
+            .iter()
+            .filter_map(|(name, node)| for_node(state, name, node)),
+    );
     let waiting = || state.claims.values().filter(|claim| is_waiting(claim));
     steps.extend(waiting().filter_map(|claim| for_claim(state, claim)));
     let volumes: BTreeMap<_, _> = state.volumes.iter().map(|volume| (&volume.handle, volume)).collect();
@@ -122,6 +134,19 @@ pub(super) fn plan(state: &StorageState) -> Vec<StorageStep> {
         })
     }));
     steps
+}
+
+/// The labels move before the Pods are deleted, so that no new one is placed on the same node.
+fn for_node(state: &StorageState, name: &str, node: &Value) -> Option<StorageStep> {
+    if let Some(change) = labels::change(node, &state.volumes) {
+        let path = format!("/api/v1/nodes/{name}");
+        return Some(StorageStep::Patch { path, change });
+    }
+    let lost = state.volumes.iter().filter(|volume| volume.deserted.contains(name));
+    let objects = lost.filter_map(|volume| state.persistent_volumes.get(owner_of(state, volume)?));
+    let claims = BTreeSet::from_iter(objects.map(|object| claim_path(&object["spec"]["claimRef"])));
+    let node = name.to_owned();
+    (!claims.is_empty()).then_some(StorageStep::Desert { node, claims })
 }
 
 fn is_waiting(claim: &Value) -> bool {
@@ -211,21 +236,17 @@ fn for_persistent_volume(
         claim: text(&spec["claimRef"]["name"]).to_owned(),
     };
     let claim = format!("{}/{}", text(&spec["claimRef"]["namespace"]), binding.claim);
-    let is_unfenced = |claim: &&Arc<Value>| {
-        volume.mirrored_bytes.is_some()
-            && claim["spec"]["volumeName"] == name
-            && claim["metadata"]["annotations"][ASKS] != "true"
-    };
+    let claim = (state.claims.get(&claim)).filter(|claim| claim["spec"]["volumeName"] == name);
     if spec["nodeAffinity"].is_null() {
         Some(StorageStep::Patch {
             path: format!("{PERSISTENT_VOLUMES}/{name}"),
             change: json!({"spec": {"nodeAffinity": labels::affinity_of(name)}}),
         })
-    } else if let Some(claim) = state.claims.get(&claim).filter(is_unfenced) {
-        Some(StorageStep::Patch {
-            path: claim_path(&claim["metadata"]),
-            change: fence_patch(claim),
-        })
+    } else if let Some(claim) = claim
+        && let Some(change) = fence_patch(claim, volume)
+    {
+        let path = claim_path(&claim["metadata"]);
+        Some(StorageStep::Patch { path, change })
     } else {
         let handle = volume.handle.clone();
         (volume.binding.as_ref() != Some(&binding)).then_some(StorageStep::Bind { handle, binding })

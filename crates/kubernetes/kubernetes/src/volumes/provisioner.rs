@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 
 use super::claims::NewVolume;
 use super::plan::{self, PERSISTENT_VOLUMES, SELECTED_NODE, StorageState, StorageStep};
-use super::{classes, labels, name_of, text};
+use super::{classes, deserted, labels, name_of, text};
 use crate::api::{KubernetesClient, KubernetesClientError};
 use crate::events::{EventRecorder, EventType};
 use crate::volume_store::{VolumeHandle, VolumeStore, VolumeStoreError};
@@ -123,6 +123,7 @@ fn subject_of(step: &StorageStep) -> StepSubject {
         StorageStep::Warn { object, .. } => ("warn", text(&object["metadata"]["uid"]).to_owned()),
         StorageStep::Provision { volume, .. } => ("provision", volume.handle.to_string()),
         StorageStep::Bind { handle, .. } | StorageStep::Release { handle, .. } => ("bind", handle.to_string()),
+        StorageStep::Desert { node, .. } => ("desert", node.clone()),
         StorageStep::Reclaim { persistent_volume, .. } => ("reclaim", name_of(persistent_volume).to_owned()),
     };
     StepSubject { kind, name }
@@ -170,6 +171,9 @@ impl StepExecutor<'_> {
                 }
                 provisioned?;
             }
+            StorageStep::Desert { node, claims } => {
+                deserted::delete_pods(self.api, &self.events, &node, &claims).await?
+            }
             StorageStep::Bind { handle, binding } => self.store.bind(&handle, &binding).await?,
             StorageStep::Release {
                 handle,
@@ -203,10 +207,12 @@ impl StepExecutor<'_> {
         self.store
             .create(&volume.handle, &volume.binding, node, volume.mirror)
             .await?;
-        if volume.mirror.is_some() {
+        let volumes = self.store.list().await?;
+        let created = volumes.iter().find(|listed| listed.handle == volume.handle);
+        if let Some(change) = created.and_then(|created| plan::fence_patch(claim, created)) {
             // Another attempt repeats this, unless the claim is gone: then its PersistentVolume is still needed, to
             // delete the volume.
-            match self.api.patch(&path, &plan::fence_patch(claim)).await {
+            match self.api.patch(&path, &change).await {
                 Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => {}
                 patched => drop(patched?),
             }
@@ -214,7 +220,7 @@ impl StepExecutor<'_> {
         // The scheduler gives the node up if it sees the PersistentVolume before the label.
         let path = format!("/api/v1/nodes/{node}");
         if let Some(object) = self.find(&path).await?
-            && let Some(change) = labels::change(&object, &self.store.list().await?)
+            && let Some(change) = labels::change(&object, &volumes)
         {
             self.api.patch(&path, &change).await?;
         }

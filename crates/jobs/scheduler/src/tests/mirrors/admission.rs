@@ -55,7 +55,10 @@ fn each_replica_may_have_a_volume_of_its_own() {
     let group = service("db", &[name], &format!("{name} size=1GiB"));
     cluster.run(compose(&[merged(group, &json!({"Count": 3}))]));
     assert_eq!(cluster.volumes(), ["data mirrored Active"; 3]);
-    assert_eq!((cluster.hosts().len(), cluster.bench.state.degraded_mirrors()), (3, 0));
+    assert_eq!(
+        (cluster.hosts().len(), cluster.bench.state.troubled_mirrors().degraded),
+        (3, 0)
+    );
 }
 
 #[test]

@@ -162,3 +162,24 @@ fn a_claim_for_more_copies_than_nodes_is_refused_and_leaves_nothing() {
     assert!(refusal.contains("only 2 nodes"), "{refusal}");
     assert!(cluster.volumes().is_empty());
 }
+
+#[test]
+fn guarded_pods_lose_their_volume_when_their_node_is_down_and_another_copy_can_take_over() {
+    let mut cluster = MirrorBench::with_freezers(2);
+    cluster.run(create(ONE, &cluster, Some(2)));
+    cluster.report_folders(ONE, false, Some(1));
+    assert!(cluster.bound().is_guarded && cluster.bench.state.guards_pods(&cluster.record()));
+
+    let mut alone = cluster.clone();
+    alone.run(node_status(WorkId(2), WorkNodeStatus::Down));
+    alone.run(node_status(ONE, WorkNodeStatus::Down));
+    assert_eq!(alone.holder(), Some((ONE, 1)));
+    assert!(alone.bench.state.deserted_by_pods(&alone.record()).is_empty());
+
+    cluster.run(node_status(ONE, WorkNodeStatus::Down));
+    let (state, record) = (&cluster.bench.state, cluster.record());
+    assert_eq!(state.deserted_by_pods(&record), ["n1".to_owned()].into());
+    assert_eq!(state.nodes_for_pods(&record), ["n2".to_owned()].into());
+    cluster.report_folders(WorkId(2), false, Some(7));
+    assert_eq!((cluster.holder(), cluster.writer()), (Some((WorkId(2), 7)), WorkId(2)));
+}

@@ -19,11 +19,14 @@ fn a_service_starts_on_the_other_copy_once_its_lease_has_ended() {
     cluster.run(WorkCommand::FenceNode(writer));
     assert_eq!((cluster.writer(), cluster.hosts()), (standby, vec![standby]));
     let records = Vec::from_iter(cluster.bench.state.all::<VolumeRecord>().map(|one| one.key.node));
-    assert_eq!((records, cluster.bench.state.degraded_mirrors()), (vec![standby], 1));
+    assert_eq!(
+        (records, cluster.bench.state.troubled_mirrors().degraded),
+        (vec![standby], 1)
+    );
 
     cluster.power_on(writer);
     assert_eq!((cluster.in_sync().len(), cluster.hosts()), (2, vec![standby]));
-    assert_eq!(cluster.bench.state.degraded_mirrors(), 0);
+    assert_eq!(cluster.bench.state.troubled_mirrors().degraded, 0);
 }
 
 #[test]
@@ -112,6 +115,7 @@ fn a_stale_copy_is_used_only_when_an_operator_accepts_the_loss() {
         "{waiting}"
     );
 
+    cluster.run(command(MirrorCommand::NoteStop(writer)));
     cluster.run(accept());
     assert_eq!((cluster.hosts(), cluster.in_sync().len()), (vec![standby], 2));
     cluster.power_on(writer);
@@ -126,7 +130,12 @@ fn a_stale_copy_is_used_only_when_an_operator_accepts_the_loss() {
 
 #[test]
 fn an_old_record_waits_for_the_copy_that_has_written_last() {
-    let after_recovery = || command(MirrorCommand::BeginTerm { cluster_epoch: 1 });
+    let after_recovery = || {
+        command(MirrorCommand::BeginTerm {
+            cluster_epoch: 1,
+            promise_ms: 1_500,
+        })
+    };
     let after_restore = || WorkCommand::Volume(VolumeCommand::CancelDeletions);
     for event in [after_recovery(), after_restore()] {
         let mut cluster = MirrorBench::with_database(3);

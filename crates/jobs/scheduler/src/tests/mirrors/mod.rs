@@ -6,6 +6,7 @@ mod choices;
 mod failures;
 mod moves;
 mod operators;
+mod promises;
 mod replacements;
 mod room;
 mod trials;
@@ -243,7 +244,7 @@ impl MirrorBench {
         self.bench.send(command(MirrorCommand::Report { node, report }));
     }
 
-    /// Checks that the users of each volume are exclusive and on one node.
+    /// Checks that the users of each volume are alone and on one node.
     fn check_users(&self) {
         for mirror in self.bench.state.all::<MirroredVolume>() {
             let users = mirror
@@ -251,7 +252,11 @@ impl MirrorBench {
                 .iter()
                 .filter_map(|id| self.bench.state.get::<Allocation>(id));
             let users: Vec<_> = users.filter(|one| one.may_run()).collect();
-            assert!(users.iter().all(|one| one.exclusive && one.node == users[0].node));
+            assert!(
+                users
+                    .iter()
+                    .all(|one| one.forbids_overlap() && one.node == users[0].node)
+            );
         }
     }
 

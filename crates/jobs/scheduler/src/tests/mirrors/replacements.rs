@@ -89,7 +89,10 @@ fn a_successor_that_fails_or_is_cancelled_leaves_the_volume_and_its_service_alon
     cluster.are_fills_held = true;
     let transfer = cluster.transfer(cluster.import_command(), SMALL);
     assert_eq!(
-        (cluster.copy_ids().len(), cluster.bench.state.degraded_mirrors()),
+        (
+            cluster.copy_ids().len(),
+            cluster.bench.state.troubled_mirrors().degraded
+        ),
         (3, 0)
     );
     let step = cluster.bench.state.transfer_step(transfer);
@@ -197,7 +200,7 @@ impl MirrorBench {
         let (state, kept) = (&self.bench.state, self.kept());
         let summary = state.volume_summaries([&kept]).remove(0);
         assert_eq!((kept.key.node, summary.condition()), (node, VolumeCondition::Released));
-        assert_eq!((state.degraded_mirrors(), self.hosts().len()), (0, 1));
+        assert_eq!((state.troubled_mirrors().degraded, self.hosts().len()), (0, 1));
         kept.key.clone()
     }
 
@@ -237,6 +240,15 @@ fn a_restore_on_another_node_keeps_an_ordinary_volume_until_it_is_deleted() {
     let kept = cluster.check_kept(former);
     cluster.run(WorkCommand::Volume(VolumeCommand::Delete(kept)));
     assert_eq!(cluster.volumes(), ["data Active", "data.replaced Deleting"]);
+}
+
+#[test]
+fn a_restore_on_another_node_waits_until_the_former_writer_has_stopped() {
+    let (mut cluster, writer, stale) = MirrorBench::with_lonely_writer();
+    cluster.transfer(cluster.restore_command(stale), SMALL);
+    assert_eq!(cluster.hosts(), []);
+    cluster.run(command(MirrorCommand::NoteStop(writer)));
+    assert_eq!(cluster.hosts(), [stale]);
 }
 
 #[test]

@@ -33,10 +33,10 @@ fn the_users_of_a_volume_go_to_a_node_that_fits_them_all_and_a_lack_of_room_is_r
     let second = cluster.writer();
     assert_eq!((hosts(&cluster), second == WorkId(1)), (vec![second; 2], false));
 
-    assert_eq!(cluster.bench.state.cramped_mirrors(), 0);
+    assert_eq!(cluster.bench.state.troubled_mirrors().cramped, 0);
     let last = (2..=4).map(WorkId).find(|node| ![first, second].contains(node));
     cluster.run(filler(last.unwrap()));
-    assert_eq!(cluster.bench.state.cramped_mirrors(), 1);
+    assert_eq!(cluster.bench.state.troubled_mirrors().cramped, 1);
     let problem = cluster.summary().problem.unwrap();
     assert!(problem.contains("has room for its services"), "{problem}");
 }

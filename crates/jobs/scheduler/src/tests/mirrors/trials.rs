@@ -64,7 +64,7 @@ fn a_volume_cannot_be_mounted_until_some_writer_has_mounted_it() {
     let condition = |cluster: &MirrorBench| {
         let state = &cluster.bench.state;
         let summaries = state.volume_summaries(state.all::<VolumeRecord>());
-        (summaries[0].condition(), state.unmountable_mirrors())
+        (summaries[0].condition(), state.troubled_mirrors().unmountable)
     };
     cluster.stuck_mounts = [(writer, Some("I/O error")), (standby, None)].into();
     cluster.converge();

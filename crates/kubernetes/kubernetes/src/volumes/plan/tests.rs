@@ -27,6 +27,8 @@ fn volume(owner: Option<&str>) -> ListedVolume {
             claim: "db".to_owned(),
         }),
         mirrored_bytes: None,
+        is_guarded: false,
+        deserted: BTreeSet::new(),
         nodes: BTreeSet::new(),
     }
 }
@@ -47,6 +49,7 @@ fn steps(state: &StorageState) -> Vec<String> {
     let summary = |step| match step {
         StorageStep::Create { object, .. } => format!("create {}", name_of(&object)),
         StorageStep::Patch { path, .. } => format!("patch {path}"),
+        StorageStep::Desert { node, claims } => format!("desert {node} {claims:?}"),
         StorageStep::Warn { reason, .. } => reason.to_owned(),
         StorageStep::Provision { node, volume, .. } => format!("provision {} on {node}", volume.handle),
         StorageStep::Bind { binding, .. } => format!("bind to {}", binding.persistent_volume),
@@ -135,6 +138,32 @@ fn an_object_without_affinity_gets_one_and_the_claim_of_a_mirror_is_fenced() {
     assert_eq!(
         steps(&state(&claims, &[object], &volumes)),
         ["patch /api/v1/persistentvolumes/pvc-7"]
+    );
+}
+
+#[test]
+fn a_claim_says_whether_its_pods_are_guarded() {
+    let (mut claim, mut volume) = (claim(), volume(Some("pvc-7")));
+    volume.mirrored_bytes = Some(1);
+    for (is_guarded, value) in [(true, json!("true")), (false, Value::Null)] {
+        volume.is_guarded = is_guarded;
+        claim["metadata"]["annotations"] = fence_patch(&claim, &volume).unwrap()["metadata"]["annotations"].take();
+        assert_eq!(claim["metadata"]["annotations"], json!({ASKS: "true", GUARDED: value}));
+        assert_eq!(fence_patch(&claim, &volume), None);
+    }
+}
+
+#[test]
+fn a_deserted_node_loses_its_label_before_its_pods() {
+    let mut volume = volume(Some("pvc-7"));
+    volume.deserted = ["a".to_owned()].into();
+    let mut state = state(&[], &[persistent_volume("Bound")], &[volume]);
+    state.nodes = objects([json!({"metadata": {"name": "a", "labels": {"volumes.revoada.dev/pvc-7": ""}}})]);
+    assert_eq!(steps(&state), ["patch /api/v1/nodes/a"]);
+    state.nodes = objects([json!({"metadata": {"name": "a"}})]);
+    assert_eq!(
+        steps(&state),
+        [r#"desert a {"/api/v1/namespaces/shop/persistentvolumeclaims/db"}"#]
     );
 }
 

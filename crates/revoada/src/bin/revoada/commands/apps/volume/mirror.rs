@@ -1,4 +1,4 @@
-//! The commands of mirrored volumes: `volume grow`, `volume recover`, and their kind of `volume move`.
+//! The commands of mirrored volumes: `volume grow`, `volume upgrade`, `volume recover`, and their kind of `volume move`.
 
 use std::time::Duration;
 
@@ -22,6 +22,8 @@ use crate::polling::next_poll;
 
 /// The time for which `grow` waits for the copies.
 const GROW_WAIT_MAX: Duration = Duration::from_secs(30);
+/// The time for which `upgrade` waits for the end of the services and for the unmount.
+const UPGRADE_WAIT_MAX: Duration = Duration::from_secs(300);
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -36,6 +38,18 @@ pub struct GrowArguments {
     /// The new size, such as 20GiB
     #[arg(long, value_name = "SIZE", value_parser = size)]
     size: u64,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Example:
+  revoada volume upgrade shop_db
+
+Its services stop and start again. No data is copied. `revoada status` names
+the volumes that need this; any deploy that replaces the service does it too.")]
+pub struct UpgradeArguments {
+    #[command(flatten)]
+    volume: NamedVolume,
 }
 
 #[derive(Debug, Args)]
@@ -113,6 +127,28 @@ pub async fn grow(context: &CommandContext, arguments: &GrowArguments) -> Result
     context.out.value(&fields, || printable(&sentence) + "\n")
 }
 
+pub async fn upgrade(context: &CommandContext, arguments: &UpgradeArguments) -> Result<(), CliError> {
+    let volume = &arguments.volume;
+    context.name_target()?;
+    call(context, &change(volume, "upgrade")).await?;
+    let (began, mut mirror) = (tokio::time::Instant::now(), require(context, volume).await?);
+    while mirror.is_upgrading {
+        if began.elapsed() > UPGRADE_WAIT_MAX {
+            let message = format!("the services of {:?} have not stopped yet", volume.name);
+            return Err(CliError::new(ErrorKind::Unavailable, message)
+                .hint("the cluster goes on; `revoada status` shows what they wait for"));
+        }
+        mirror = next_poll(async || require(context, volume).await).await?;
+    }
+    if let Some(reason) = mirror.slow_failover {
+        let message = format!("the service of {:?} still fails over slowly: {reason}", volume.name);
+        return Err(CliError::new(ErrorKind::Unavailable, printable(&message)).exit(1));
+    }
+    let fields = json!({"name": volume.name, "namespace": volume.namespace});
+    let sentence = format!("{}: upgraded", volume.name);
+    context.out.value(&fields, || printable(&sentence) + "\n")
+}
+
 pub async fn recover(context: &CommandContext, arguments: &RecoverArguments) -> Result<(), CliError> {
     let volume = &arguments.volume;
     let before = require(context, volume).await?;
@@ -137,6 +173,9 @@ pub async fn recover(context: &CommandContext, arguments: &RecoverArguments) -> 
     let mut sentence = format!("{}: continues with the copy on {node}", volume.name);
     if !aside.is_empty() {
         sentence += &format!("; set aside: {}", aside.join(", "));
+    }
+    if let Some(problem) = &after.problem {
+        context.out.warn(problem);
     }
     let fields = json!({"name": volume.name, "namespace": volume.namespace, "node": node, "set_aside": aside});
     context.out.value(&fields, || printable(&sentence) + "\n")

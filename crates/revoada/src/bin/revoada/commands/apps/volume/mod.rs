@@ -37,6 +37,7 @@ Examples:
   revoada volume cancel shop_db
   revoada volume grow shop_db --size 20GiB
   revoada volume recover shop_db --accept-loss
+  revoada volume upgrade shop_db
   revoada volume delete shop_db --node node-2
   revoada volume adopt shop_db --to node-3     after node-3 has joined again
 
@@ -67,6 +68,8 @@ pub enum VolumeSubcommand {
     Cancel(NamedVolume),
     /// Enlarges a mirrored volume
     Grow(mirror::GrowArguments),
+    /// Switches a mirrored volume of 0.8.0 to the fast failover
+    Upgrade(mirror::UpgradeArguments),
     /// Continues with an outdated copy of a mirrored volume
     Recover(mirror::RecoverArguments),
     /// Deletes a volume that no job uses, with its files
@@ -151,6 +154,7 @@ pub async fn run(context: &CommandContext, arguments: VolumeArguments) -> Comman
         VolumeSubcommand::Restore(arguments) => restore::run(context, arguments).await.map(|()| CommandExit::Done),
         VolumeSubcommand::Cancel(volume) => transfer::cancel(context, &volume).await.map(|()| CommandExit::Done),
         VolumeSubcommand::Grow(arguments) => mirror::grow(context, &arguments).await.map(|()| CommandExit::Done),
+        VolumeSubcommand::Upgrade(arguments) => mirror::upgrade(context, &arguments).await.map(|()| CommandExit::Done),
         VolumeSubcommand::Recover(arguments) => mirror::recover(context, &arguments).await.map(|()| CommandExit::Done),
         VolumeSubcommand::Delete(arguments) => delete::run(context, &arguments).await,
         VolumeSubcommand::Adopt(arguments) => adopt::run(context, &arguments).await,
