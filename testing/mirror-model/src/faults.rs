@@ -36,7 +36,7 @@ impl World {
             self.machines[any].disk.header.copy,
             self.machines[other].disk.header.copy,
         );
-        let kind = match self.chance.below(28) {
+        let kind = match self.chance.below(29) {
             0..3 => {
                 self.end_process(any, true);
                 "power-loss"
@@ -136,6 +136,16 @@ impl World {
                 self.requests.push_back((any, Request::Promote(copy)));
                 "writer-cut-off"
             }
+            27 => {
+                let arrival_ms = self.now_ms + self.chance.below(self.record.promise_ms.unwrap_or(PROMISE_MS));
+                for (_, inbox) in self.inboxes.iter_mut().filter(|((machine, ..), _)| *machine == writer) {
+                    (inbox.stalled_until_ms, inbox.is_past_cuts) = (arrival_ms, true);
+                }
+                self.schedule(PROMISE_MS / 3, Event::CutOff(writer, until_ms));
+                self.requests.push_back((any, Request::Promote(copy)));
+                self.machines[writer].isolated_until_ms = until_ms;
+                "late-answers"
+            }
             _ if self.empties_disks && any != writer && self.record.writer.is_some() && !self.record.recovering => {
                 self.end_process(any, true);
                 self.install_disk(any, Some(copy));
@@ -209,7 +219,7 @@ impl World {
         let unknown = self.record.copies.iter().filter(|copy| !copies.contains(copy));
         self.requests.extend(unknown.map(|copy| (any, Request::Retire(*copy))));
         for (index, copy) in copies.into_iter().enumerate() {
-            if self.record.copies.contains(&copy) {
+            if self.record.copies.contains(&copy) || self.machines[index].isolated_until_ms > self.now_ms {
                 continue;
             }
             if self.machines[index].was_placed {

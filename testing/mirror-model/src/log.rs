@@ -8,7 +8,7 @@ use crate::chance::Chance;
 use crate::faults::FAULT_MS_MAX;
 use crate::oracle::is_member;
 use crate::request::Request;
-use crate::world::{MACHINES, World};
+use crate::world::{MACHINES, Machine, World};
 
 const FAULTS_MS: u64 = 8_000;
 /// The time after the faults in which the volume has to heal.
@@ -139,6 +139,14 @@ impl ModelLog {
             }
             if record.accept_loss(&reports, (!is_late).then_some(chosen)).is_err() {
                 return;
+            }
+            // The operator may be wrong about the writer, which is only cut off.
+            let is_writer = |machine: &Machine| Some(machine.disk.header.copy) == self.world.record().writer;
+            if let Some(writer) = self.world.machines.iter().position(is_writer)
+                && !is_late
+                && self.chance.one_in(2)
+            {
+                self.world.cut_off(writer, now_ms + FAULT_MS_MAX);
             }
             self.world.fills_disks = false;
             self.world

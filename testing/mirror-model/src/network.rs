@@ -14,6 +14,8 @@ pub struct Inbox {
     other: Option<End>,
     messages: VecDeque<Option<Message>>,
     pub stalled_until_ms: u64,
+    /// Its messages have passed the place of any partition.
+    pub is_past_cuts: bool,
 }
 
 pub type Inboxes = BTreeMap<End, Inbox>;
@@ -29,6 +31,7 @@ impl World {
         let inbox = |other| Inbox {
             other,
             stalled_until_ms,
+            is_past_cuts: false,
             messages: VecDeque::new(),
         };
         self.inboxes.insert(from, inbox(accepted));
@@ -80,6 +83,7 @@ impl World {
         let (to, _, link) = end;
         let cut_until_ms = inbox
             .other
+            .filter(|_| !inbox.is_past_cuts)
             .map_or(0, |(from, ..)| self.machines[to].deaf_until_ms[from]);
         let until_ms = (cut_until_ms.max(inbox.stalled_until_ms)).max(self.machines[to].paused_until_ms);
         if until_ms > self.now_ms {

@@ -49,6 +49,8 @@ pub(crate) enum Event {
     PowerOn(usize),
     Guard(usize),
     Fault,
+    /// A machine is cut off until a time.
+    CutOff(usize, u64),
     Operator,
 }
 
@@ -327,6 +329,7 @@ impl World {
             Event::Reset(end) => self.reset(end),
             Event::PowerOn(machine) => self.power_on(machine),
             Event::Guard(machine) => self.run_guard(machine),
+            Event::CutOff(machine, until_ms) => self.cut_off(machine, until_ms),
             Event::Fault => self.inject_fault(),
             Event::Operator if self.has_operator => self.operate(),
             Event::Operator => {}
