@@ -21,6 +21,7 @@ use crate::deadlines::DeadlineWatch;
 use crate::tools::{self, commit, random_bytes};
 
 const VOLUME_MIB: u64 = 1_536;
+const THIN_VOLUME_MIB: u64 = 256 << 10;
 const FILE_MIB: u64 = 256;
 const BLOCK_BYTES: usize = 4_096;
 const PGBENCH_SCALE: &str = "--scale=10";
@@ -42,6 +43,8 @@ pub fn run(folder: &Path, rounds: usize, seconds: u64) -> Result<()> {
     let mut cluster = Cluster::start(folder, 2, VOLUME_MIB, Disks::Plain, Protocol::WithPromises)?;
     let first = Cluster::start(&folder.join("first"), 2, VOLUME_MIB, Disks::Plain, Protocol::First)?;
     let without_promises = first.mount(0)?;
+    let sparse = Cluster::start(&folder.join("thin"), 2, THIN_VOLUME_MIB, Disks::Plain, Protocol::Thin)?;
+    let thin = sparse.mount(0)?;
     let (plain, mirrored, mut samples) = (folder.join("plain"), cluster.mount(0)?, Samples::default());
     fs::create_dir(&plain)?;
     cluster.wait_for_members(&[0, 1])?;
@@ -50,6 +53,7 @@ pub fn run(folder: &Path, rounds: usize, seconds: u64) -> Result<()> {
         ("plain", &plain),
         ("mirrored", &mirrored),
         ("first-protocol", &without_promises),
+        ("thin", &thin),
     ];
     let mut servers = BTreeMap::new();
     for (side, data) in sides {
@@ -66,6 +70,7 @@ pub fn run(folder: &Path, rounds: usize, seconds: u64) -> Result<()> {
     for _ in 0..rounds {
         cluster.wait_for_members(&[0, 1])?;
         first.wait_for_members(&[0, 1])?;
+        sparse.wait_for_members(&[0, 1])?;
         for (side, _) in sides {
             samples.add(format!("{side}-pgbench-per-s"), pgbench(&servers[side], seconds)?);
         }
@@ -82,6 +87,7 @@ pub fn run(folder: &Path, rounds: usize, seconds: u64) -> Result<()> {
     }
     servers.into_values().try_for_each(Postgres::kill)?;
     first.unmount(0)?;
+    sparse.unmount(0)?;
     rustix::fs::syncfs(File::open(&mirrored)?)?;
     let left_ms = deadlines.seen().least_left_ms.context("no deadline was renewed")?;
     samples.add("promise-left-s", Duration::from_millis(left_ms).as_secs_f64());

@@ -40,6 +40,8 @@ pub enum Protocol {
     /// The protocol of 0.8.0.
     First,
     WithPromises,
+    /// With promises, and without reserved space.
+    Thin,
 }
 
 pub struct Machine {
@@ -68,7 +70,10 @@ fn runtime() -> Result<Runtime> {
 impl Cluster {
     /// Starts machines with blank copies, of which the first is the writer.
     pub fn start(folder: &Path, count: u64, size_mib: u64, disks: Disks, protocol: Protocol) -> Result<Self> {
-        let mut record = MirrorRecord::new(VolumeId(1), size_mib << 20, 1);
+        let mut record = match protocol {
+            Protocol::Thin => MirrorRecord::new_thin(VolumeId(1), size_mib << 20, 1, PROMISE_MS_DEFAULT),
+            _ => MirrorRecord::new(VolumeId(1), size_mib << 20, 1),
+        };
         if protocol == Protocol::WithPromises {
             record.use_promises(PROMISE_MS_DEFAULT);
         }

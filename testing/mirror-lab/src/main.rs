@@ -9,6 +9,7 @@ mod databases;
 mod deadlines;
 mod power_loss;
 mod scenarios;
+mod thin;
 mod tools;
 mod volatile_disk;
 

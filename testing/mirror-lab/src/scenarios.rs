@@ -13,6 +13,7 @@ use rustix::process::Signal;
 
 use crate::cluster::{Cluster, Disks, Protocol};
 use crate::deadlines::{DeadlineWatch, now_ms};
+use crate::thin;
 use crate::tools::{self, commit, random_bytes};
 
 const SIZE_MIB: u64 = 32;
@@ -44,10 +45,19 @@ pub enum Scenario {
     Stamps,
     /// A writer's disk that neither answers nor fails.
     HungDisk,
+    /// An empty thin volume of a TiB.
+    Sparse,
+    /// A thin volume whose hosts run full.
+    FullHosts,
 }
 
 impl Scenario {
     pub fn run(self, folder: &Path) -> Result<()> {
+        match self {
+            Self::Sparse => return thin::sparse(folder),
+            Self::FullHosts => return thin::full_hosts(folder),
+            _ => {}
+        }
         let disks = if matches!(self, Self::Disks | Self::HungDisk) {
             SMALL_DISKS
         } else {
@@ -74,6 +84,7 @@ impl Scenario {
             Self::Promises => promises(&mut cluster),
             Self::Stamps => stamps(&mut cluster, &data),
             Self::HungDisk => hung_disk(&cluster, &data),
+            Self::Sparse | Self::FullHosts => unreachable!("they have their own volumes"),
         }
     }
 }

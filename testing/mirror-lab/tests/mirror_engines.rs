@@ -66,6 +66,17 @@ fn a_volume_of_the_first_format_gets_stamps_that_shorten_its_resync() {
 }
 
 #[test]
+fn an_empty_thin_volume_takes_little_space() {
+    passes(&["test", "sparse"]);
+}
+
+#[test]
+#[ignore = "long: cargo xtask test --long"]
+fn a_thin_volume_survives_full_hosts_and_returns_deleted_space() {
+    passes(&["test", "full-hosts"]);
+}
+
+#[test]
 #[ignore = "long: cargo xtask test --long"]
 fn an_engine_reports_a_hung_disk_and_keeps_its_promises() {
     passes(&["test", "hung-disk"]);

@@ -139,7 +139,9 @@ impl Disk {
             DiskTask::Write { writes, keeps_undo } => {
                 for write in writes {
                     let first = (write.offset / BLOCK_BYTES) as usize;
-                    for (block, bytes) in (first..).zip(write.data.as_chunks().0) {
+                    let mut data = write.data.to_vec();
+                    data.resize(write.extent().length as usize, 0);
+                    for (block, bytes) in (first..).zip(data.as_chunks().0) {
                         if *keeps_undo {
                             let before = self.block(block);
                             self.undo.entry(block).or_insert(before);
@@ -164,6 +166,10 @@ impl Disk {
                 let mut digest = Digest::ZEROS;
                 digest.0[..8].copy_from_slice(&hash.to_le_bytes());
                 return Ok(DiskAnswer::Digest(digest));
+            }
+            DiskTask::Probe(extent) => {
+                let is_hole = self.blocks(*extent).all(|tag| tag == 0);
+                return Ok(DiskAnswer::Digest(if is_hole { Digest::ZEROS } else { Digest::UNREAD }));
             }
             DiskTask::Reserve(size_bytes) => {
                 let blocks = self.durable.len().max((size_bytes / BLOCK_BYTES) as usize);

@@ -8,7 +8,7 @@
 //! |---|---|
 //! | power loss | the disk loses any unflushed blocks, and connections fall silent |
 //! | crash, restart | the process loses its memory, or stores a token first |
-//! | failing or full disk | tasks fail after a random part of their effect |
+//! | failing or full disk | tasks fail after a random part of their effect, and a thin copy leaves |
 //! | pause, partition | a writer continues later, long after it was replaced |
 //! | isolated node | proposals and records are lost |
 //! | stalled connection | promises arrive without the stream, or the stream without promises |

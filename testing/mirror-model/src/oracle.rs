@@ -24,6 +24,8 @@ pub struct Oracle {
     /// An operator has given up the writes of the epochs before this one.
     first_epoch: u64,
     is_loss_accepted: bool,
+    /// The blocks that a program has discarded, which may be zero from then on.
+    pub discarded: [bool; BLOCKS_MAX],
     /// The blocks that each stamp of each chunk stands for.
     stamped: BTreeMap<(usize, u64), [u64; CHUNK_BLOCKS]>,
 }
@@ -35,6 +37,7 @@ impl Oracle {
             opened_epoch: 0,
             first_epoch: 0,
             is_loss_accepted: false,
+            discarded: [false; BLOCKS_MAX],
             stamped: BTreeMap::new(),
         }
     }
@@ -106,7 +109,9 @@ impl Oracle {
             .enumerate()
             .chain(disk.unflushed.iter().copied());
         let is_valid = |block: usize, tag: u64| {
-            tag == self.flushed[block] || (tag > self.flushed[block] && tag >> 32 >= self.opened_epoch)
+            tag == self.flushed[block]
+                || (tag == 0 && self.discarded[block])
+                || (tag > self.flushed[block] && tag >> 32 >= self.opened_epoch)
         };
         match blocks.find(|(block, tag)| !is_valid(*block, *tag)) {
             Some((block, tag)) => {

@@ -16,7 +16,7 @@ impl Timeline {
     /// Returns three members, of which the first is the writer and has a running user.
     fn start() -> Self {
         let mut world = World::new(1, 0);
-        world.has_operator = false;
+        (world.has_operator, world.record.is_thin) = (false, false);
         // The world would stop the volume once it has healed.
         world.record.wanted_size_bytes = 0;
         world.settings.patience_ms = MirrorSettings::default().patience_ms;

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use revoada_mirror::{
-    Change, CopyHeader, CopyId, CopyMachine, CopyRole, CopyStart, DiskTask, ImageId, ImageWrite, Input, MirrorRecord,
-    MirrorSettings, Output, Proposal, RequestId, VolumeId,
+    Change, CopyHeader, CopyId, CopyMachine, CopyRole, CopyStart, DiskSpace, DiskTask, Extent, ImageId, ImageWrite,
+    Input, MirrorRecord, MirrorSettings, Output, Proposal, RequestId, VolumeId,
 };
 
 use crate::chance::Chance;
@@ -161,6 +161,7 @@ impl World {
         // The others begin as a volume of 0.8.0, and most of them are switched by a fault.
         if !world.chance.one_in(5) {
             world.record.use_promises(PROMISE_MS);
+            world.record.is_thin = world.chance.one_in(2);
         }
         for machine in 0..MACHINES {
             world.machines[machine].clock = Clock {
@@ -397,6 +398,15 @@ impl World {
     fn run_node(&mut self, index: usize) {
         self.schedule_step(index, 50, Step::Node);
         self.heartbeat(index);
+        if self.record.is_thin {
+            let is_full = self.now_ms < self.machines[index].disk.is_full_until_ms;
+            let space = DiskSpace {
+                used_bytes: 0,
+                free_bytes: if is_full { 0 } else { 200 },
+                reserve_bytes: 100,
+            };
+            self.handle(index, Input::Space(space));
+        }
         let machine = &mut self.machines[index];
         let Some(process) = &mut machine.process else { return };
         process.proposed = None;
@@ -443,6 +453,16 @@ impl World {
                 .pending
                 .insert(id, Pending::Flush(std::mem::take(&mut process.written)));
             Input::Flush(id)
+        } else if self.record.is_thin && self.chance.one_in(20) {
+            let (blocks, length) = (
+                process.copy.record().size_bytes / BLOCK_BYTES,
+                1 + self.chance.below(24),
+            );
+            let first = blocks / 4 + self.chance.below(blocks - blocks / 4 - length + 1);
+            self.oracle.discarded[first as usize..][..length as usize].fill(true);
+            process.pending.insert(id, Pending::Write(Vec::new()));
+            let (offset, length) = (first * BLOCK_BYTES, length * BLOCK_BYTES);
+            Input::Write(id, ImageWrite::of_hole(Extent { offset, length }))
         } else {
             let (blocks, length) = (process.copy.record().size_bytes / BLOCK_BYTES, 1 + self.chance.below(4));
             // Most chunks are cold, so that their stamps last.
@@ -451,13 +471,7 @@ impl World {
             let tags = (first..first + length).map(|block| (block as usize, tag));
             process.pending.insert(id, Pending::Write(tags.collect()));
             let data = disk::encode((0..length).map(|_| tag)).into();
-            Input::Write(
-                id,
-                ImageWrite {
-                    offset: first * BLOCK_BYTES,
-                    data,
-                },
-            )
+            Input::Write(id, ImageWrite::of_data(first * BLOCK_BYTES, data))
         };
         let delay = if self.chance.one_in(2) {
             0

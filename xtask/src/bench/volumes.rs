@@ -105,9 +105,9 @@ fn run_lab(bench: &BenchmarkRun, lab: &Path, arguments: &[&str]) -> Result<Sampl
 
 fn rows(samples: &Samples) -> Result<Vec<BenchmarkRow>> {
     let series = |side: &str, key: &str| samples.get(&format!("{side}{key}")).cloned().unwrap_or_default();
-    let ratios = |to: &str, key: &str| -> Vec<f64> {
-        let pairs = series("mirrored-", key).into_iter().zip(series(to, key));
-        pairs.map(|(mirrored, other)| mirrored / other).collect()
+    let ratios = |of: &str, to: &str, key: &str| -> Vec<f64> {
+        let pairs = series(of, key).into_iter().zip(series(to, key));
+        pairs.map(|(own, other)| own / other).collect()
     };
     let row = |name: &str, promise, mut values: Vec<f64>| {
         values.sort_by(f64::total_cmp);
@@ -128,13 +128,19 @@ fn rows(samples: &Samples) -> Result<Vec<BenchmarkRow>> {
         rows.push(row(
             &format!("{name}, relative to the plain disk"),
             AtLeast(goal),
-            ratios("plain-", key),
+            ratios("mirrored-", "plain-", key),
         )?);
     }
     for (key, name, goal) in COSTS {
         let name = format!("{name}, relative to a volume without promises and stamps");
-        rows.push(row(&name, AtLeast(goal), ratios("first-protocol-", key))?);
+        rows.push(row(&name, AtLeast(goal), ratios("mirrored-", "first-protocol-", key))?);
     }
+    let thin = ratios("thin-", "mirrored-", "pgbench-per-s");
+    rows.push(row(
+        "pgbench on a thin volume, relative to a reserved one",
+        AtLeast(0.9),
+        thin,
+    )?);
     for (key, name, promise) in FIGURES {
         rows.push(row(name, promise, series("", key))?);
     }

@@ -1,5 +1,7 @@
 //! The node's interface to the engine of one copy. The node needs to know none of the protocol's rules.
 
+mod thin;
+
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -8,12 +10,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use revoada_mirror::CopyRole;
 use revoada_system::durable_file::{self, FileReaders};
 use revoada_system::{helper, task, unix_socket};
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::process::Command;
 
+use self::thin::SpaceKeeper;
 use crate::control::{self, ANSWER_TIME_MAX, Answer, EngineOrders, EngineStatus, Request, WATCH_TIME_MAX};
 use crate::error::{Doing as _, EngineError};
 use crate::program::OPEN_AGAIN;
@@ -69,6 +73,7 @@ pub struct CopyEngine {
     program: PathBuf,
     folder: PathBuf,
     is_resizing: Arc<AtomicBool>,
+    space_keeper: Arc<Mutex<SpaceKeeper>>,
 }
 
 impl CopyEngine {
@@ -79,6 +84,7 @@ impl CopyEngine {
             program: program.to_owned(),
             folder: folder.to_owned(),
             is_resizing: Arc::default(),
+            space_keeper: Arc::default(),
         }
     }
 
@@ -88,11 +94,16 @@ impl CopyEngine {
     }
 
     /// Creates the copy, starts its engine or adopts a running one, and gives it these orders. An engine of another
-    /// version is replaced once it has no role, or if it cannot follow the record. A mounted file system grows in the background.
+    /// version is replaced once it has no role, or if it cannot follow the record. A mounted file system grows in
+    /// the background, where the free space of a thin one is limited too.
     ///
     /// # Errors
     /// The machine cannot serve copies, the copy does not fit or is damaged, or the engine hangs.
     pub async fn ensure(&self, orders: &EngineOrders) -> Result<EngineStatus, EngineError> {
+        self.give_orders(orders).await.inspect(|_| self.keep_space(orders))
+    }
+
+    async fn give_orders(&self, orders: &EngineOrders) -> Result<EngineStatus, EngineError> {
         let request = Request::Orders(Box::new(orders.clone()));
         if orders.record.promise_ms.is_some() {
             self.stop_engine_without_promises().await?;

@@ -92,6 +92,19 @@ pub struct EngineStatus {
     /// It can follow a record with [`MirrorRecord::promise_ms`]. An engine of 0.8.0 has to be replaced first.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub knows_promises: bool,
+    /// The space of a thin copy. Its changes wake no watcher.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub space: Option<ThinSpace>,
+}
+
+/// The space of a thin copy.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ThinSpace {
+    /// The space that it takes on its disk.
+    pub used_bytes: u64,
+    /// The space by which it may grow. On the writer, that is the least among the copies in sync.
+    pub room_bytes: u64,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -8,6 +8,7 @@
 //! | the timer's | the state machine's next deadline |
 //! | one per request in [`requests`] | the node |
 //! | one in [`requests`] | guards that connect |
+//! | one in [`space`], for a thin copy | the next measurement of its disk |
 //! | one in [`notes`] | the weekly comparison |
 //!
 //! No thread waits for a disk or a socket under the lock, so promises and the status never do. The timer's thread and
@@ -19,6 +20,7 @@ mod disk_watch;
 mod links;
 mod notes;
 mod requests;
+mod space;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -29,7 +31,7 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use revoada_mirror::{
-    CopyId, CopyMachine, CopyRole, CopyStart, DiskTask, Input, MirrorSettings, Output, Proposal, RequestId,
+    CopyId, CopyMachine, CopyRole, CopyStart, DiskSpace, DiskTask, Input, MirrorSettings, Output, Proposal, RequestId,
 };
 use revoada_net::random::random_bytes;
 use rustix::time::{ClockId, clock_gettime};
@@ -39,7 +41,7 @@ use self::disk_watch::DiskWatch;
 use self::links::Network;
 use self::notes::Notes;
 pub(crate) use self::requests::{serve, serve_trial};
-use crate::control::{self, EngineOrders, EngineStatus};
+use crate::control::{self, EngineOrders, EngineStatus, ThinSpace};
 use crate::deadline_feed::DeadlineListeners;
 use crate::isolation::set_urgent;
 use crate::store::{self, CopyStore, Image};
@@ -55,6 +57,7 @@ struct Engine {
     state: Mutex<State>,
     store: Mutex<CopyStore>,
     image: Arc<Image>,
+    is_thin: bool,
     disk_watch: DiskWatch,
     /// The epoch in which the state machine accepts writes, or 0. Reads check it without the lock.
     open_epoch: AtomicU64,
@@ -84,6 +87,8 @@ struct State {
     status: EngineStatus,
     notes: Notes,
     resync_sent_bytes: u64,
+    /// None unless the volume is thin.
+    space: Option<DiskSpace>,
 }
 
 /// The part of the status whose changes the node has to see at once.
@@ -93,6 +98,7 @@ struct UrgentStatus {
     proposal: Option<Proposal>,
     lapsing: BTreeSet<CopyId>,
     hears_writer: bool,
+    has_problem: bool,
 }
 
 /// The thread that runs the disk tasks which an input causes.
@@ -130,6 +136,7 @@ impl Engine {
     /// Opens or creates the copy, and starts the threads that do not depend on a role.
     fn start(folder: &Path, orders: EngineOrders) -> io::Result<Arc<Self>> {
         let (store, header) = CopyStore::open(folder, orders.copy, &orders.record)?;
+        let is_thin = header.is_thin;
         let start = CopyStart {
             header,
             stamps: store.read_stamps()?,
@@ -152,8 +159,10 @@ impl Engine {
                 status: EngineStatus::default(),
                 notes: Notes::read(folder),
                 resync_sent_bytes: 0,
+                space: None,
             }),
             image: store.image.clone(),
+            is_thin,
             disk_watch: DiskWatch::default(),
             store: Mutex::new(store),
             open_epoch: AtomicU64::new(0),
@@ -168,6 +177,9 @@ impl Engine {
         spawn("mirror-disk", move || disk.run_disk())?;
         spawn("mirror-timer", move || timer.run_timer())?;
         spawn("mirror-notes", move || notes.keep_notes(&notes_due))?;
+        if engine.is_thin {
+            engine.follow_space()?;
+        }
         engine.follow(orders)?;
         Ok(engine)
     }
@@ -247,6 +259,7 @@ impl Engine {
             proposal: state.machine.proposal(),
             lapsing: state.machine.lapsing(),
             hears_writer: state.machine.hears_writer(),
+            has_problem: state.machine.has_problem(),
         };
         if state.urgent != urgent {
             state.urgent = urgent;
@@ -267,7 +280,7 @@ impl Engine {
         let Some(task) = state.machine.start_disk_task() else {
             return false;
         };
-        let result = MutexGuard::unlocked(state, || self.watching_disk(|| self.store.lock().perform(&task)));
+        let result = MutexGuard::unlocked(state, || self.watching_disk(|| self.perform_task(&task)));
         let is_news = result.is_err() || matches!(task, DiskTask::Store(_) | DiskTask::DiscardUndo);
         self.step(state, Input::DiskDone(result.map_err(|error| store::fault(&error))));
         if is_news {
@@ -344,6 +357,13 @@ impl State {
             unreachable,
             resync_sent_bytes: self.resync_sent_bytes,
             knows_promises: true,
+            space: self
+                .space
+                .zip(self.machine.room_bytes())
+                .map(|(space, room_bytes)| ThinSpace {
+                    used_bytes: space.used_bytes,
+                    room_bytes,
+                }),
         };
         status.serial += u64::from(status != self.status);
         self.status = status;

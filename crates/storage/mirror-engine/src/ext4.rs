@@ -12,6 +12,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use revoada_mirror::Extent;
 use revoada_system::search_path::find_program;
 
 use crate::error::Doing as _;
@@ -60,12 +61,31 @@ fn run(program: &str, options: &[&str], device: &Path, more: &[&str], code_max: 
 }
 
 /// Creates the file system in an image.
-pub(crate) fn format(image: &Path, size_bytes: u64) -> io::Result<()> {
-    // Lazy initialization would send all inode tables through the mirror later. A discard would release the space.
-    let extended = "lazy_itable_init=0,lazy_journal_init=0,nodiscard";
+pub(crate) fn format(image: &Path, size_bytes: u64, is_thin: bool) -> io::Result<()> {
+    // Lazy initialization would send all inode tables through the mirror later. After a discard they are holes, and need
+    // none; but it would release reserved space. The usual journal of a large disk has 1 GiB.
+    let extended: &[&str] = if is_thin {
+        &["-E", "lazy_itable_init=0,lazy_journal_init=0,discard", "-J", "size=64"]
+    } else {
+        &["-E", "lazy_itable_init=0,lazy_journal_init=0,nodiscard"]
+    };
     let layout = ["-t", "ext4", "-b", "4096", "-I", "256", "-i", "16384", "-m", "0"];
-    let options = [&["-q", "-F", "-O", FEATURES, "-E", extended], &layout[..]].concat();
+    let options = [&["-q", "-F", "-O", FEATURES], extended, &layout[..]].concat();
     run("mke2fs", &options, image, &[&format!("{}k", size_bytes >> 10)], 0)
+}
+
+/// Returns the ranges of the journal, from the copy of its extent tree in the first block of the file system.
+pub(crate) fn journal_extents(first_block: &[u8]) -> Vec<Extent> {
+    // `s_jnl_blocks`: a header with a magic number, the number of entries and the depth, and up to four entries.
+    let (head, entries) = first_block[1024 + 0x10c..][..60].split_at(12);
+    let short = |bytes: &[u8], at: usize| u64::from(u16::from_le_bytes([bytes[at], bytes[at + 1]]));
+    let is_leaf = (short(head, 0), short(head, 6)) == (0xf30a, 0);
+    let extent = |entry: &[u8]| Extent {
+        offset: (short(entry, 6) << 32 | short(entry, 10) << 16 | short(entry, 8)) * 4096,
+        length: short(entry, 4) * 4096,
+    };
+    let count = if is_leaf { short(head, 2) as usize } else { 0 };
+    entries.chunks(12).take(count).map(extent).collect()
 }
 
 /// The fields of the superblock that decide about growth.
@@ -159,7 +179,7 @@ mod tests {
         let (path, rows) = (folder.join("image"), folder.join("rows"));
         let image = File::create_new(&path).unwrap();
         image.set_len(32 * MIB).unwrap();
-        format(&path, 32 * MIB).unwrap();
+        format(&path, 32 * MIB, false).unwrap();
         std::fs::write(&rows, "apples").unwrap();
         debug(&path, &format!("write {} rows", rows.display()));
         image.set_len(device_bytes).unwrap();

@@ -10,6 +10,8 @@ pub(crate) const HEADER: &str = "header";
 pub(crate) const STAMPS: &str = "stamps";
 /// The blocks that a resync has overwritten.
 pub(crate) const UNDO: &str = "undo";
+/// Space that a thin copy releases when a write finds its disk full.
+pub(crate) const BALLAST: &str = "ballast";
 /// The engine's port and the results of comparisons. Nothing depends on this file.
 pub(crate) const NOTES: &str = "notes.json";
 /// The error output of the engine.

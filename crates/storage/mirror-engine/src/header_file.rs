@@ -15,12 +15,17 @@ use revoada_system::durable_file::{self, FileReaders};
 use crate::folder;
 
 const FIRST_FORMAT: &str = "revoada-mirror-1";
-/// The format of a copy with promises and stamps. An engine of 0.8.0 would keep neither, and refuses it.
+/// The format of a copy with promises and stamps, which may be thin. An engine of 0.8.0 would keep none of that,
+/// and refuses it.
 const FORMAT_WITH_PROMISES: &str = "revoada-mirror-2";
 const SLOT_BYTES: usize = 4096;
 
 fn format_of(header: &CopyHeader) -> &'static str {
-    header.promise_ms.map_or(FIRST_FORMAT, |_| FORMAT_WITH_PROMISES)
+    if header.promise_ms.is_some() || header.is_thin {
+        FORMAT_WITH_PROMISES
+    } else {
+        FIRST_FORMAT
+    }
 }
 
 /// Returns one slot.

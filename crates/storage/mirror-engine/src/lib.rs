@@ -34,12 +34,13 @@ mod program;
 mod selinux;
 mod store;
 mod system;
+mod thin_mount;
 mod tls;
 mod trial;
 mod wire;
 
 pub use self::client::{CopyEngine, check_machine};
-pub use self::control::{EngineOrders, EnginePeer, EngineStatus};
+pub use self::control::{EngineOrders, EnginePeer, EngineStatus, ThinSpace};
 pub use self::deadline_feed::DeadlineFeed;
 pub use self::error::EngineError;
 pub use self::fencing::abort;

@@ -20,7 +20,7 @@ use crate::buffers::BLOCK_BYTES;
 use crate::control::{Request, ask};
 use crate::error::Doing as _;
 use crate::fencing::{abort, engine_pid, in_engine};
-use crate::{ext4, folder, selinux, system};
+use crate::{ext4, folder, selinux, system, thin_mount};
 
 /// The time for a clean unmount, after which the mount is aborted. It allows for dropping a copy that has died.
 const UNMOUNT_TIME_MAX: Duration = Duration::from_secs(11);
@@ -145,6 +145,9 @@ pub(crate) fn mount(folder: &Path) -> io::Result<MountOutcome> {
         fs::create_dir(&data).doing("create the volume's folder")?;
         fs::set_permissions(&data, fs::Permissions::from_mode(0o755))?;
         sync_folder(&point)?;
+    }
+    if let Some(space) = status.space {
+        thin_mount::limit(folder, space)?;
     }
     ask(
         folder,

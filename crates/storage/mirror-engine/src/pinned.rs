@@ -33,7 +33,7 @@ fn header(state: CopyState) -> CopyHeader {
         members: members(),
         state,
         token: Some(POSITION),
-        promise_ms: None,
+        ..CopyHeader::default()
     }
 }
 
@@ -57,15 +57,19 @@ fn the_files_of_a_copy_keep_their_bytes() {
         };
         let stored = file.written("with-promises", &header_file::encode(&with_promises).unwrap());
         assert_eq!(header_file::decode(&stored), Some(with_promises));
+        let thin = CopyHeader {
+            is_thin: true,
+            ..header(CopyState::Blank)
+        };
+        let stored = file.written("thin", &header_file::encode(&thin).unwrap());
+        assert_eq!(header_file::decode(&stored), Some(thin));
     });
 }
 
 #[test]
 fn the_messages_between_engines_keep_their_bytes() {
-    let write = ImageWrite {
-        offset: 4096,
-        data: Bytes::from_static(b"data"),
-    };
+    let write = ImageWrite::of_data(4096, Bytes::from_static(b"data"));
+    let hole = ImageWrite::of_hole(write.extent());
     let hello = Hello {
         volume: VolumeId(1),
         writer: CopyId(2),
@@ -73,10 +77,15 @@ fn the_messages_between_engines_keep_their_bytes() {
         epoch: 4,
         members: members(),
         promise_ms: None,
+        used_bytes: None,
     };
     let hello_with_promises = Hello {
         promise_ms: Some(1_500),
         ..hello.clone()
+    };
+    let thin_hello = Hello {
+        used_bytes: Some(9),
+        ..hello_with_promises.clone()
     };
     let request = PromiseRequest {
         volume: VolumeId(1),
@@ -128,6 +137,17 @@ fn the_messages_between_engines_keep_their_bytes() {
         ("stamp", Message::Stamp(vec![StampRun { chunks: 1..3, stamp: 7 }])),
         ("list-stamps", Message::ListStamps(1..3)),
         ("stamps", Message::Stamps(vec![0, 7])),
+        ("thin-hello", Message::Hello(thin_hello)),
+        ("probe", Message::Probe(hole.extent())),
+        ("repair-hole", Message::Repair(hole.clone())),
+        (
+            "write-hole",
+            Message::Write {
+                sequence: 5,
+                write: hole,
+            },
+        ),
+        ("room", Message::Room { room_bytes: 9 }),
     ];
     compare_pinned("wire.txt", |file| {
         file.written("protocol", WireVersion::First.name());

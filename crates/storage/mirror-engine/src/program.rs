@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use revoada_system::helper;
 
 use crate::mounting::{self, MountOutcome};
-use crate::{engine, trial};
+use crate::{engine, thin_mount, trial};
 
 /// The exit code of the helper `mount` for [`MountOutcome::OpenAgain`].
 pub(crate) const OPEN_AGAIN: u8 = 3;
@@ -37,6 +37,7 @@ pub fn engine_main(arguments: &[OsString]) -> ExitCode {
             MountOutcome::OpenAgain => ExitCode::from(OPEN_AGAIN),
         }),
         Some("resize") => mounting::resize(folder).map(done),
+        Some("trim") => thin_mount::trim(folder).map(done),
         Some("unmount") => mounting::unmount(folder).map(done),
         Some("stop") => mounting::stop_blocking(folder, true).map(done),
         _ => Err(io::Error::other(

@@ -4,6 +4,7 @@ mod image;
 mod stamps;
 #[cfg(test)]
 mod tests;
+pub(crate) mod thin;
 pub(crate) mod undo;
 
 use std::io;
@@ -11,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use revoada_mirror::{
-    CopyHeader, CopyId, CopyState, DiskAnswer, DiskFault, DiskTask, ImageId, MirrorRecord, MirrorSettings,
+    CopyHeader, CopyId, CopyState, Digest, DiskAnswer, DiskFault, DiskTask, ImageId, MirrorRecord, MirrorSettings,
 };
 use revoada_net::random::random_bytes;
 use revoada_system::durable_file::sync_folder;
@@ -29,6 +30,9 @@ pub(crate) struct CopyStore {
     pub image: Arc<Image>,
     undo: Option<UndoLog>,
     stamps: StampFile,
+    is_thin: bool,
+    /// A resync may punch holes into the journal of a thin copy, and a new one has never had it.
+    has_journal: bool,
 }
 
 /// Returns an error as the protocol sees it.
@@ -36,6 +40,14 @@ pub(crate) fn fault(error: &io::Error) -> DiskFault {
     DiskFault {
         is_full: matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded),
         message: error.to_string(),
+    }
+}
+
+fn grow(image: &Image, size_bytes: u64, is_thin: bool) -> io::Result<()> {
+    if is_thin {
+        image.extend(size_bytes)
+    } else {
+        image.reserve(size_bytes)
     }
 }
 
@@ -56,6 +68,7 @@ impl CopyStore {
                     volume: record.id,
                     copy,
                     image: ImageId(u64::from_le_bytes(random_bytes()?)),
+                    is_thin: record.is_thin,
                     ..CopyHeader::default()
                 };
                 header_file::create(folder, &header).doing("create the header")?;
@@ -68,9 +81,11 @@ impl CopyStore {
         }
         let image = Image::open(&path, is_new).doing("open the image")?;
         if is_new {
-            image
-                .reserve(record.size_bytes)
-                .doing("reserve the space of the copy")?;
+            grow(&image, record.size_bytes, header.is_thin).doing("reserve the space of the copy")?;
+            if header.is_thin {
+                let action = "punch holes into the image, as a volume without a size needs";
+                image.punch_hole(thin::FIRST_BLOCK).doing(action)?;
+            }
             sync_folder(folder)?;
             header.size_bytes = record.size_bytes;
             header_file::store(folder, &header).doing("store the header")?;
@@ -82,6 +97,8 @@ impl CopyStore {
             image: Arc::new(image),
             undo: None,
             stamps: StampFile::open(folder, header.promise_ms.is_some()).doing("open the stamps")?,
+            is_thin: header.is_thin,
+            has_journal: false,
         };
         Ok((store, header))
     }
@@ -98,17 +115,28 @@ impl CopyStore {
                     undo.keep(&self.image, writes).doing("write the undo log")?;
                     self.undo = Some(undo);
                 }
-                self.image.write(writes).doing("write the image")?;
+                let mut written = self.image.write(writes);
+                if written.as_ref().is_err_and(|error| fault(error).is_full) && thin::release_ballast(&self.folder) {
+                    written = self.image.write(writes);
+                }
+                written.doing("write the image")?;
             }
             DiskTask::Sync => self.image.sync().doing("sync the image")?,
-            DiskTask::Store(header) => header_file::store(&self.folder, header).doing("store the header")?,
+            DiskTask::Store(header) => {
+                header_file::store(&self.folder, header).doing("store the header")?;
+                let may_have_journal = self.is_thin && header.state.is_whole();
+                self.has_journal =
+                    may_have_journal && (self.has_journal || thin::allocate_journal(&self.image).is_ok());
+            }
+            DiskTask::Probe(extent) if self.image.is_hole(*extent) => return Ok(DiskAnswer::Digest(Digest::ZEROS)),
+            DiskTask::Probe(_) => return Ok(DiskAnswer::Digest(Digest::UNREAD)),
             DiskTask::Read(extent) => return self.image.read(*extent).map(DiskAnswer::Data).doing("read the image"),
             DiskTask::Hash(extent) => return self.image.hash(*extent).map(DiskAnswer::Digest).doing("read the image"),
-            DiskTask::Reserve(size_bytes) => self.image.reserve(*size_bytes).doing("grow the copy")?,
+            DiskTask::Reserve(size_bytes) => grow(&self.image, *size_bytes, self.is_thin).doing("grow the copy")?,
             DiskTask::Format(size_bytes) => {
-                ext4::format(&image_path(&self.folder), *size_bytes).doing("format the volume")?;
+                ext4::format(&image_path(&self.folder), *size_bytes, self.is_thin).doing("format the volume")?;
                 // Some versions of mke2fs zero a range by releasing it.
-                self.image.reserve(*size_bytes).doing("reserve the space of the copy")?;
+                grow(&self.image, *size_bytes, self.is_thin).doing("reserve the space of the copy")?;
                 self.image.forget_cache();
             }
             DiskTask::Undo => self.take_undo()?.apply(&self.image).doing("undo the resync")?,

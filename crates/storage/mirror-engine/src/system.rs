@@ -1,4 +1,4 @@
-//! The system calls that have no safe form: the ioctls of loop devices, and waiting for a signal.
+//! The system calls that have no safe form: the ioctls of loop devices and of trimming, and waiting for a signal.
 //!
 //! Rejected: the program `losetup`. It cannot reach a file in another mount namespace, and it leaks the device if its
 //! caller dies before the mount.
@@ -15,6 +15,8 @@ use std::path::PathBuf;
 const LOOP_SET_CAPACITY: libc::Ioctl = 0x4C07;
 const LOOP_CONFIGURE: libc::Ioctl = 0x4C0A;
 const LOOP_CTL_GET_FREE: libc::Ioctl = 0x4C82;
+/// From `linux/fs.h`.
+const FITRIM: libc::Ioctl = 0xC018_5879_u32 as libc::Ioctl;
 const LO_FLAGS_AUTOCLEAR: u32 = 4;
 const LO_FLAGS_DIRECT_IO: u32 = 16;
 /// Another process can take a free loop device first.
@@ -74,6 +76,14 @@ pub(crate) fn attach_loop_device(backing: &File, block_bytes: u32) -> io::Result
 pub(crate) fn update_capacity(device: &File) -> io::Result<()> {
     // SAFETY: the request has no argument.
     checked(unsafe { libc::ioctl(device.as_raw_fd(), LOOP_SET_CAPACITY, 0) }).map(drop)
+}
+
+/// Discards the free blocks in a range of the file system that holds this folder.
+pub(crate) fn trim(folder: &File, offset: u64, length: u64) -> io::Result<()> {
+    // `struct fstrim_range`, whose last field is the shortest run that counts.
+    let mut range = [offset, length, 0];
+    // SAFETY: the argument has the layout and the size that the kernel reads and writes.
+    checked(unsafe { libc::ioctl(folder.as_raw_fd(), FITRIM, &raw mut range) }).map(drop)
 }
 
 /// The signals that ask a process to exit.

@@ -2,7 +2,8 @@
 //!
 //! A frame is one byte for its kind, four for the length of the rest, and the rest. Numbers are big-endian. The rare
 //! messages are JSON, in which a later version can add fields. Anything else that changes needs a new [`WireVersion`], beside
-//! the old one: an upgrade leaves running engines alone. Version 2 only adds the messages of promises and stamps.
+//! the old one: an upgrade leaves running engines alone. Version 2 only adds the messages of promises, stamps and
+//! thin volumes.
 
 use std::io::{self, Read};
 use std::ops::Range;
@@ -54,12 +55,16 @@ const RELEASE: u8 = 13;
 const STAMP: u8 = 14;
 const LIST_STAMPS: u8 = 15;
 const ASK: u8 = 16;
+const WRITE_HOLE: u8 = 17;
+const REPAIR_HOLE: u8 = 18;
+const PROBE: u8 = 19;
 const WELCOME: u8 = 64;
 const DONE: u8 = 65;
 const DIGEST: u8 = 66;
 const RESERVED: u8 = 67;
 const STAMPS: u8 = 68;
 const PROMISE: u8 = 69;
+const ROOM: u8 = 70;
 
 fn invalid() -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, "the other engine sent an invalid message")
@@ -72,6 +77,16 @@ pub(crate) fn encode(message: &Message) -> io::Result<(Vec<u8>, &[u8])> {
         Message::Hello(hello) => (HELLO, serde_json::to_vec(hello)?, &[]),
         Message::Keep => (KEEP, Vec::new(), &[]),
         Message::Join { size_bytes } => (JOIN, numbers(&[*size_bytes]), &[]),
+        Message::Write { sequence, write } if write.is_hole() => (
+            WRITE_HOLE,
+            numbers(&[*sequence, write.offset, write.extent().length]),
+            &[],
+        ),
+        Message::Repair(write) if write.is_hole() => {
+            (REPAIR_HOLE, numbers(&[write.offset, write.extent().length]), &[])
+        }
+        Message::Probe(extent) => (PROBE, numbers(&[extent.offset, extent.length]), &[]),
+        Message::Room { room_bytes } => (ROOM, numbers(&[*room_bytes]), &[]),
         Message::Write { sequence, write } => (WRITE, numbers(&[*sequence, write.offset]), &write.data),
         Message::Repair(write) => (REPAIR, numbers(&[write.offset]), &write.data),
         Message::Hash(extent) => (HASH, numbers(&[extent.offset, extent.length]), &[]),
@@ -146,15 +161,12 @@ impl<R: Read> Frame<'_, R> {
     }
 
     fn write(&mut self) -> io::Result<ImageWrite> {
-        Ok(ImageWrite {
-            offset: self.number()?,
-            data: self.rest(TRANSFER_BYTES_MAX)?,
-        })
+        Ok(ImageWrite::of_data(self.number()?, self.rest(TRANSFER_BYTES_MAX)?))
     }
 
-    fn extent(&mut self) -> io::Result<Extent> {
+    fn extent(&mut self, length_max: u64) -> io::Result<Extent> {
         let (offset, length) = (self.number()?, self.number()?);
-        let is_valid = length <= TRANSFER_BYTES_MAX as u64;
+        let is_valid = (1..=length_max).contains(&length);
         is_valid.then_some(Extent { offset, length }).ok_or_else(invalid)
     }
 
@@ -194,7 +206,16 @@ pub(crate) fn decode(reader: &mut impl Read) -> io::Result<Message> {
             write: frame.write()?,
         },
         REPAIR => Message::Repair(frame.write()?),
-        HASH => Message::Hash(frame.extent()?),
+        HASH => Message::Hash(frame.extent(TRANSFER_BYTES_MAX as u64)?),
+        WRITE_HOLE => Message::Write {
+            sequence: frame.number()?,
+            write: ImageWrite::of_hole(frame.extent(u64::MAX)?),
+        },
+        REPAIR_HOLE => Message::Repair(ImageWrite::of_hole(frame.extent(u64::MAX)?)),
+        PROBE => Message::Probe(frame.extent(u64::MAX)?),
+        ROOM => Message::Room {
+            room_bytes: frame.number()?,
+        },
         WHOLE => Message::Whole {
             sequence: frame.number()?,
         },

@@ -32,7 +32,9 @@ pub enum DiskTask {
     Read(Extent),
     /// Returns [`DiskAnswer::Digest`].
     Hash(Extent),
-    /// Extends the image with zeros to this size, and reserves its space, durably.
+    /// Returns [`Digest::ZEROS`] if the range is a hole, and otherwise [`Digest::UNREAD`].
+    Probe(Extent),
+    /// Extends the image with zeros to this size, durably. Unless the volume is thin, it also reserves the space.
     Reserve(u64),
     /// Creates a file system of this size in the image.
     Format(u64),

@@ -29,6 +29,9 @@ pub struct CopyHeader {
     /// The longest promise that the copy may have given. None until the volume uses promises, and never afterwards.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub promise_ms: Option<u64>,
+    /// The image is sparse, and `size_bytes` is not reserved.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_thin: bool,
 }
 
 /// The content of an image.

@@ -29,6 +29,7 @@ mod recovery;
 mod replica;
 mod report;
 mod settings;
+mod space;
 mod stamps;
 mod writer;
 
@@ -50,3 +51,4 @@ pub use self::record::{
 pub use self::recovery::{AcceptedLoss, NoUsableCopy, RecoveryWait};
 pub use self::report::{CopyReport, CopyRole, ResyncProgress};
 pub use self::settings::MirrorSettings;
+pub use self::space::DiskSpace;

@@ -11,6 +11,7 @@ use crate::planted::{Bug, is_planted};
 use crate::promise::GivenPromises;
 use crate::record::MirrorRecord;
 use crate::settings::MirrorSettings;
+use crate::space::DiskSpace;
 use crate::stamps::Stamps;
 
 /// Something that the caller of the state machine has to do, in order.
@@ -56,6 +57,8 @@ pub(crate) struct LocalCopy {
     pub position: Option<StreamPosition>,
     pub promises: GivenPromises,
     pub stamps: Stamps,
+    /// None unless the volume is thin.
+    pub space: Option<DiskSpace>,
     pub disk: DiskQueue,
     pub outputs: VecDeque<Output>,
     pub problem: Option<String>,
@@ -82,6 +85,7 @@ impl LocalCopy {
             position: header.token,
             stored: header.clone(),
             header,
+            space: None,
             disk,
             outputs: VecDeque::new(),
             problem: None,

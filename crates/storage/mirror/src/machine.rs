@@ -13,6 +13,7 @@ use crate::record::{Change, MirrorRecord, Proposal};
 use crate::replica::{self, Replica};
 use crate::report::{CopyReport, CopyRole};
 use crate::settings::MirrorSettings;
+use crate::space::DiskSpace;
 use crate::writer::Writer;
 
 /// The state in which a process finds its copy.
@@ -61,6 +62,8 @@ pub enum Input {
     /// The copies that cannot be dialed, because the leader gives no address for them. A new writer opens without waiting
     /// for these.
     WithoutAddress(BTreeSet<CopyId>),
+    /// The space of a thin copy has changed. The caller gives the first one before any other input.
+    Space(DiskSpace),
     /// The periodic comparison with this member is due.
     Compare(CopyId),
     /// The time of [`CopyMachine::deadline_ms`] has come.
@@ -144,6 +147,7 @@ impl CopyMachine {
             (Input::Disconnected(link), Role::Replica(replica)) if replica.link == link => self.leave_role(),
             (Input::Redial, Role::Writer(writer)) => writer.redial(),
             (Input::WithoutAddress(copies), _) => local.without_address = copies,
+            (Input::Space(space), _) => local.space = Some(space),
             (Input::Compare(copy), Role::Writer(writer)) => writer.compare(local, copy),
             (Input::Disconnected(_) | Input::Redial | Input::Compare(_) | Input::Tick, _) => {}
         }
@@ -189,9 +193,24 @@ impl CopyMachine {
         }
     }
 
+    /// Returns the space by which a thin volume may grow: the least on this disk and, on the writer, on those of the whole
+    /// copies.
+    pub fn room_bytes(&self) -> Option<u64> {
+        let own = self.local.space?.room_bytes();
+        Some(match &self.role {
+            Role::Writer(writer) => writer.rooms(&self.local).fold(own, u64::min),
+            _ => own,
+        })
+    }
+
     /// Returns [`CopyReport::hears_writer`].
     pub fn hears_writer(&self) -> bool {
         self.local.now_ms < self.local.promises.hears_until_ms
+    }
+
+    /// Returns true if it has a [`CopyReport::problem`].
+    pub fn has_problem(&self) -> bool {
+        self.local.problem.is_some()
     }
 
     /// Returns [`CopyReport::lapsing`].
@@ -297,6 +316,10 @@ impl CopyMachine {
         if self.is_stopping || self.is_resting() || is_in_use || !replica::accepts(&self.local, &hello) {
             return self.local.hang_up(link);
         }
+        if let Some(problem) = replica::misfit(&self.local, &hello) {
+            self.local.problem = Some(problem);
+            return self.local.hang_up(link);
+        }
         self.wants_to_write &= !matches!(self.role, Role::Writer(_));
         self.leave_role();
         self.role = Role::Replica(Replica::greet(&mut self.local, link, hello));
@@ -379,11 +402,7 @@ impl CopyMachine {
     /// Leaves after a failure of the disk (rule 9). The copy still holds every write whose flush it has answered, but
     /// nobody knows what became of the others.
     fn fail(&mut self, fault: DiskFault) {
-        if let Role::Writer(writer) = &self.role {
-            self.farewell = Some((writer.epoch, Change::Resign));
-            self.wants_to_write = false;
-        }
-        self.leave_role();
+        self.resign();
         let local = &mut self.local;
         // A header that is being stored is durable only after the tasks before it, so it may stay.
         let storing = local.disk.clear();
@@ -394,7 +413,35 @@ impl CopyMachine {
         self.rests_until_ms = local.now_ms + local.settings.rest_ms;
     }
 
+    /// Leaves a thin volume whose disk is running full, if the volume can go on without this copy.
+    fn watch_space(&mut self) {
+        let local = &mut self.local;
+        let Some(space) = local.space else { return };
+        let must_leave = match &mut self.role {
+            Role::Idle => false,
+            Role::Replica(replica) => replica.watch_space(local),
+            Role::Writer(writer) => {
+                let has_successor = local.record.can_spare_a_member() && writer.rooms(local).any(|room| room > 0);
+                space.is_short() && writer.is_open() && has_successor
+            }
+        };
+        if must_leave {
+            local.problem = Some(space.shortage());
+            self.resign();
+        }
+    }
+
+    /// Leaves its role, and `in_sync` if it is the writer.
+    fn resign(&mut self) {
+        if let Role::Writer(writer) = &self.role {
+            self.farewell = Some((writer.epoch, Change::Resign));
+            self.wants_to_write = false;
+        }
+        self.leave_role();
+    }
+
     fn advance(&mut self) {
+        self.watch_space();
         while let Some(then) = self.local.disk.pop_step() {
             self.step(then, &DiskAnswer::Done);
         }
@@ -483,7 +530,7 @@ mod tests {
             members,
             state: CopyState::Whole { epoch: 1 },
             token: Some(StreamPosition { epoch: 1, sequence: 9 }),
-            promise_ms: None,
+            ..CopyHeader::default()
         };
         let start = CopyStart {
             header,

@@ -22,6 +22,8 @@ pub struct Digest(pub [u8; 32]);
 impl Digest {
     /// Stands for a range of zeros, which needs no hashing.
     pub const ZEROS: Self = Self([0; 32]);
+    /// Answers a probe of a range that is not all a hole.
+    pub const UNREAD: Self = Self([255; 32]);
 }
 
 /// A range of an image.
@@ -50,21 +52,53 @@ impl Extent {
     }
 }
 
-/// Bytes for a place in an image.
+/// Bytes for a place in an image, or zeros that are stored as a hole.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ImageWrite {
     /// The place.
     pub offset: u64,
-    /// The bytes.
+    /// The bytes; empty for a hole.
     pub data: Bytes,
+    length: u64,
 }
 
 impl ImageWrite {
+    /// Creates a write of bytes.
+    pub fn of_data(offset: u64, data: Bytes) -> Self {
+        let length = data.len() as u64;
+        Self { offset, data, length }
+    }
+
+    /// Creates a discard, which only a thin volume has.
+    pub fn of_hole(Extent { offset, length }: Extent) -> Self {
+        let data = Bytes::new();
+        Self { offset, data, length }
+    }
+
+    /// Returns true for a discard.
+    pub fn is_hole(&self) -> bool {
+        self.data.is_empty() && self.length > 0
+    }
+
+    /// Splits bytes into writes in which each run of whole units of zeros is a hole.
+    pub(crate) fn sparse(offset: u64, data: &Bytes, unit_bytes: u64) -> Vec<Self> {
+        let is_zero = |unit: &[u8]| unit.chunks(4096).all(|block| block == &[0; 4096][..block.len()]);
+        let zeros: Vec<bool> = data.chunks(unit_bytes as usize).map(is_zero).collect();
+        let (mut writes, mut start) = (Vec::new(), 0);
+        for run in zeros.chunk_by(|a, b| a == b) {
+            let end = data.len().min(start + run.len() * unit_bytes as usize);
+            let write = Self::of_data(offset + start as u64, data.slice(start..end));
+            writes.push(if run[0] { Self::of_hole(write.extent()) } else { write });
+            start = end;
+        }
+        writes
+    }
+
     /// Returns the range that it overwrites.
     pub fn extent(&self) -> Extent {
         Extent {
             offset: self.offset,
-            length: self.data.len() as u64,
+            length: self.length,
         }
     }
 }
@@ -85,6 +119,9 @@ pub struct Hello {
     /// The duration of the promises in this epoch, if it has promises and stamps.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub promise_ms: Option<u64>,
+    /// The space that the sender's image takes, if the volume is thin.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub used_bytes: Option<u64>,
 }
 
 /// The question for a promise.
@@ -147,6 +184,8 @@ pub enum Message {
     Repair(ImageWrite),
     /// Asks for a [`Self::Digest`] of the range at this point of the stream.
     Hash(Extent),
+    /// Asks for [`Digest::ZEROS`] if a range of any length is a hole, and otherwise for [`Digest::UNREAD`].
+    Probe(Extent),
     /// The resync is complete. The answer is [`Self::Done`], once the image and the header are durable.
     Whole {
         /// The number of writes so far.
@@ -177,12 +216,17 @@ pub enum Message {
     Welcome(Welcome),
     /// Answers the oldest question.
     Done,
-    /// Answers [`Self::Hash`].
+    /// Answers [`Self::Hash`] and [`Self::Probe`].
     Digest(Digest),
     /// Answers [`Self::Reserve`].
     Reserved {
         /// The space that the copy has reserved.
         size_bytes: u64,
+    },
+    /// Tells the writer of a thin volume, out of turn, by how much it may grow on this copy's disk.
+    Room {
+        /// The free space beyond the reserve.
+        room_bytes: u64,
     },
     /// Answers [`Self::ListStamps`], with 0 for a chunk without a stamp.
     Stamps(Vec<u64>),

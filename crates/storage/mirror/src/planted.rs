@@ -49,6 +49,8 @@ pub enum Bug {
     TrustsUnsyncedClear,
     /// After a disk error, a copy takes stamps for cleared that it only meant to clear.
     KeepsStampsAfterError,
+    /// A discard clears no stamp.
+    DiscardKeepsStamps,
 }
 
 impl Bug {
@@ -76,12 +78,13 @@ impl Bug {
         Self::RunsWithoutLeader,
     ];
     /// The bugs that leave different chunks with one stamp.
-    pub const OF_STAMPS: [Self; 5] = [
+    pub const OF_STAMPS: [Self; 6] = [
         Self::WritesBeforeClearing,
         Self::StampsBeforeSync,
         Self::JoiningCopyTakesStamps,
         Self::TrustsUnsyncedClear,
         Self::KeepsStampsAfterError,
+        Self::DiscardKeepsStamps,
     ];
 }
 

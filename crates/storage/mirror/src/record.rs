@@ -17,6 +17,8 @@ use crate::planted::{Bug, is_planted};
 pub const SIZE_STEP_BYTES: u64 = 1 << 20;
 /// The smallest volume. A smaller one has no room beside the journal of ext4.
 pub const SIZE_BYTES_MIN: u64 = 16 << 20;
+/// The smallest size with which a thin volume is formatted. Its journal has a fixed size.
+const THIN_SIZE_BYTES_MIN: u64 = 1 << 30;
 /// The largest volume.
 pub const SIZE_BYTES_MAX: u64 = 8 << 40;
 /// The most copies of a volume, including those that are being replaced.
@@ -64,6 +66,9 @@ pub struct MirrorRecord {
     /// A volume without it runs the protocol of 0.8.0: the old wire version and header, without promises and stamps.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub promise_ms: Option<u64>,
+    /// The images are sparse and reserve nothing, and the volume's free space follows that of their disks. It never changes.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_thin: bool,
 }
 
 /// A change that a writer asks the leader to commit.
@@ -155,6 +160,17 @@ impl MirrorRecord {
         }
     }
 
+    /// Creates the record of a thin volume without copies, which has promises. It is formatted once, as large as
+    /// `disk_bytes`: the largest disk under a copy.
+    pub fn new_thin(id: VolumeId, disk_bytes: u64, min_copies: u32, promise_ms: u64) -> Self {
+        let size_bytes = disk_bytes.clamp(THIN_SIZE_BYTES_MIN, SIZE_BYTES_MAX);
+        Self {
+            promise_ms: Some(promise_ms),
+            is_thin: true,
+            ..Self::new(id, size_bytes.next_multiple_of(SIZE_STEP_BYTES), min_copies)
+        }
+    }
+
     /// Adds a copy with a new random id. The writer fills it, and then proposes it for `in_sync`.
     ///
     /// # Errors
@@ -186,6 +202,11 @@ impl MirrorRecord {
     /// Returns true if no other copy holds every acknowledged write.
     pub fn is_last_in_sync(&self, copy: CopyId) -> bool {
         self.in_sync.keys().eq([&copy])
+    }
+
+    /// Returns true if flushes would go on with one member less.
+    pub(crate) fn can_spare_a_member(&self) -> bool {
+        self.in_sync.len() > self.min_copies.max(1) as usize
     }
 
     /// Returns true if [`Self::promote`] accepts the copy.

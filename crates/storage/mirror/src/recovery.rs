@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use crate::header::{CopyHeader, CopyState};
 use crate::ids::CopyId;
-use crate::record::{Members, MirrorRecord};
+use crate::record::{Members, MirrorRecord, PROMISE_MS_DEFAULT};
 use crate::report::CopyReport;
 
 /// The reason why a volume keeps waiting after a recovery of the cluster.
@@ -129,6 +129,8 @@ impl MirrorRecord {
         self.version += 1;
         let promised = self.headers_in(reports).into_iter().map(|header| header.promise_ms);
         self.promise_ms = self.promise_ms.or(promised.max().flatten());
+        self.is_thin |= header.is_thin;
+        self.promise_ms = self.promise_ms.or(self.is_thin.then_some(PROMISE_MS_DEFAULT));
         self.recovering = false;
         self.copies.insert(header.copy);
         self.in_sync = Members::from([(header.copy, header.image)]);

@@ -5,6 +5,7 @@ use crate::header::{CopyState, StreamPosition};
 use crate::local::LocalCopy;
 use crate::message::{Extent, Hello, ImageWrite, LinkId, Message, Welcome};
 use crate::planted::{Bug, is_planted};
+use crate::space::DiskSpace;
 
 /// A message that the protocol does not allow at this point. Its stream is closed.
 #[derive(Debug)]
@@ -25,6 +26,10 @@ pub(crate) struct Replica {
     pub link: LinkId,
     epoch: u64,
     stage: Stage,
+    /// The free space at which a thin copy gives up its resync.
+    floor_bytes: u64,
+    /// The room that the writer was told last.
+    room_bytes: Option<u64>,
 }
 
 /// Returns true if the copy follows the sender of this greeting.
@@ -36,6 +41,13 @@ pub(crate) fn accepts(local: &LocalCopy, hello: &Hello) -> bool {
     (hello.volume, hello.to) == (header.volume, header.copy)
         && is_placed
         && (is_current || is_planted(Bug::SkipsEpochCheck))
+}
+
+/// Returns the problem of a thin copy that would have to join, but has no room for the writer's data.
+pub(crate) fn misfit(local: &LocalCopy, hello: &Hello) -> Option<String> {
+    let fits = local.space?.fits(hello.used_bytes?);
+    let is_member = local.record.in_sync.get(&local.header.copy) == Some(&local.header.image);
+    (!fits && !is_member).then(|| "its disk has no room for the volume's data; free some space there".to_owned())
 }
 
 impl Replica {
@@ -58,6 +70,26 @@ impl Replica {
             link,
             epoch: hello.epoch,
             stage: Stage::Greeted,
+            floor_bytes: 0,
+            room_bytes: None,
+        }
+    }
+
+    /// Tells the writer of a thin volume about the disk. Returns true if the copy has to leave for lack of space.
+    pub fn watch_space(&mut self, local: &mut LocalCopy) -> bool {
+        let Some(space) = local.space else { return false };
+        let (room_bytes, record) = (space.room_bytes(), &local.record);
+        let is_needed = record.in_sync.contains_key(&local.header.copy) && !record.can_spare_a_member();
+        if self.room_bytes.replace(room_bytes) != Some(room_bytes) {
+            local.send(self.link, Message::Room { room_bytes });
+        }
+        match self.stage {
+            Stage::Whole => space.is_short() && !is_needed,
+            Stage::Joining if space.free_bytes < self.floor_bytes => {
+                local.has_no_room_for_undo = true;
+                true
+            }
+            _ => false,
         }
     }
 
@@ -89,6 +121,10 @@ impl Replica {
             (_, Message::Hash(extent)) => {
                 check_bounds(local, extent)?;
                 local.disk.push(DiskTask::Hash(extent), Then::AnswerDigest(self.link));
+            }
+            (_, Message::Probe(extent)) => {
+                check_bounds(local, extent)?;
+                local.disk.push(DiskTask::Probe(extent), Then::AnswerDigest(self.link));
             }
             (_, Message::Flush) => local.disk.push(DiskTask::Sync, done),
             (_, Message::Ping) => local.disk.push_step(done),
@@ -139,6 +175,7 @@ impl Replica {
         if undo_epoch.is_none() {
             local.disk.push(DiskTask::DiscardUndo, Then::Nothing);
         }
+        self.floor_bytes = local.space.map_or(0, DiskSpace::resync_floor_bytes);
         self.stage = Stage::Joining;
     }
 

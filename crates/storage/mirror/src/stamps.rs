@@ -95,7 +95,8 @@ impl LocalCopy {
         if enters_chunk && last > 0 && stamps.get(last - 1) == 0 {
             chunks.end += self.settings.chunks_cleared_ahead;
         }
-        let must_clear = self.stamps.set(chunks.clone(), 0);
+        let is_exempt = write.is_hole() && is_planted(Bug::DiscardKeepsStamps);
+        let must_clear = !is_exempt && self.stamps.set(chunks.clone(), 0);
         if must_clear && is_planted(Bug::WritesBeforeClearing) {
             self.disk.push_write(write, keeps_undo, then);
             return self.disk.push_clear(chunks);

@@ -160,6 +160,16 @@ impl Writer {
         self.peers.iter().filter_map(progress).collect()
     }
 
+    /// Returns the room on the disks of the other members of a thin volume.
+    pub fn rooms(&self, local: &LocalCopy) -> impl Iterator<Item = u64> {
+        let members = local
+            .record
+            .in_sync
+            .keys()
+            .filter_map(|copy| self.peers.get(copy)?.stream.as_ref());
+        members.filter_map(|stream| stream.room_bytes.filter(|_| stream.stage == Stage::Whole))
+    }
+
     pub fn write(&mut self, request: RequestId, write: ImageWrite) {
         self.waiting.push_back((request, write));
     }
@@ -284,7 +294,7 @@ impl Writer {
             (WriterStep::MembersStored, _) => self.unstored_members -= 1,
             (WriterStep::Sealed, _) => self.phase = Phase::Sealing { is_stored: true },
             (WriterStep::Hashed(link, extent), DiskAnswer::Digest(digest)) => {
-                if *digest != Digest::ZEROS {
+                if ![Digest::ZEROS, Digest::UNREAD].contains(digest) {
                     self.pace.charge(now_ms, extent.length, settings.compare_bytes_per_s);
                 }
                 if let Some(resync) = self.stream_on(link).and_then(|stream| stream.resync.as_mut()) {

@@ -51,8 +51,7 @@ fn report(copy: CopyId, epoch: u64, writer: CopyId, named: &[CopyId]) -> CopyRep
         writer: Some(writer),
         members: members(named),
         state: CopyState::Whole { epoch },
-        token: None,
-        promise_ms: None,
+        ..CopyHeader::default()
     })
 }
 
@@ -163,4 +162,26 @@ fn a_blank_copy_is_enough_only_for_a_volume_that_was_never_formatted() {
 fn a_record_without_its_later_fields_is_read() {
     let record: MirrorRecord = serde_json::from_str(r#"{"id":"0000000000000001","epoch":3}"#).unwrap();
     assert_eq!((record.id, record.epoch), (VolumeId(1), 3));
+}
+
+#[test]
+fn only_the_switch_to_promises_starts_an_epoch() {
+    let mut record = mounted(&[A, B]);
+    let (epoch, version) = (record.epoch, record.version);
+    for promise_ms in [1_500, 1_500, 3_000] {
+        record.use_promises(promise_ms);
+    }
+    assert_eq!(
+        (record.epoch, record.version, record.promise_ms),
+        (epoch + 1, version + 2, Some(3_000))
+    );
+}
+
+#[test]
+fn a_recovery_learns_from_the_headers_that_a_volume_has_promises_and_is_thin() {
+    let (mut record, mut newest) = (MirrorRecord::new(VolumeId(1), GIB, 1), report(A, 4, A, &[A]));
+    (newest.header.promise_ms, newest.header.is_thin) = (Some(3_000), true);
+    record.begin_recovery();
+    record.accept_loss(&[newest], None).unwrap();
+    assert_eq!((record.promise_ms, record.is_thin), (Some(3_000), true));
 }

@@ -44,14 +44,15 @@ pub(super) struct FuseSession {
 /// A request that the state machine has not answered.
 pub(super) enum PendingRequest {
     Write(ReplyWrite, u32),
-    Flush(ReplyEmpty),
+    /// A flush or a discard.
+    Plain(ReplyEmpty),
 }
 
 impl PendingRequest {
     pub fn bytes(&self) -> usize {
         match self {
             Self::Write(_, bytes) => *bytes as usize,
-            Self::Flush(_) => 0,
+            Self::Plain(_) => 0,
         }
     }
 
@@ -59,8 +60,8 @@ impl PendingRequest {
         match self {
             Self::Write(reply, bytes) if is_done => reply.written(bytes),
             Self::Write(reply, _) => reply.error(Errno::EIO),
-            Self::Flush(reply) if is_done => reply.ok(),
-            Self::Flush(reply) => reply.error(Errno::EIO),
+            Self::Plain(reply) if is_done => reply.ok(),
+            Self::Plain(reply) => reply.error(Errno::EIO),
         }
     }
 }
@@ -272,10 +273,7 @@ impl Filesystem for BlockFile {
             .has_room
             .wait_while(&mut state, |state| state.unanswered_bytes >= UNANSWERED_BYTES_MAX);
         if let Some(id) = self.admit(&mut state, PendingRequest::Write(reply, data.len() as u32)) {
-            let write = ImageWrite {
-                offset,
-                data: buffer.freeze(),
-            };
+            let write = ImageWrite::of_data(offset, buffer.freeze());
             self.engine
                 .feed(&mut state, Input::Write(id, write), DiskWork::for_write(data.len()));
         }
@@ -285,13 +283,36 @@ impl Filesystem for BlockFile {
     /// later flushes without asking again.
     fn fsync(&self, _: &Request, _: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
         let mut state = self.engine.state.lock();
-        if let Some(id) = self.admit(&mut state, PendingRequest::Flush(reply)) {
+        if let Some(id) = self.admit(&mut state, PendingRequest::Plain(reply)) {
             self.engine.feed(&mut state, Input::Flush(id), DiskWork::Inline);
         }
     }
 
-    /// Refuses discards, which would release the reserved space.
-    fn fallocate(&self, _: &Request, _: INodeNo, _: FileHandle, _: u64, _: u64, _: FallocateFlags, reply: ReplyEmpty) {
-        reply.error(Errno::EOPNOTSUPP);
+    /// Discards a range of a thin volume. Any other volume refuses, because that would release its reserved space.
+    fn fallocate(
+        &self,
+        _: &Request,
+        _: INodeNo,
+        _: FileHandle,
+        offset: u64,
+        length: u64,
+        mode: FallocateFlags,
+        reply: ReplyEmpty,
+    ) {
+        if !self.engine.is_thin || !mode.contains(FallocateFlags::FALLOC_FL_PUNCH_HOLE) {
+            return reply.error(Errno::EOPNOTSUPP);
+        }
+        // After each mount, ext4 trims all its free space again.
+        match self.engine.image.without_outer_holes(Extent { offset, length }) {
+            None if self.is_current() => reply.ok(),
+            None => reply.error(Errno::EIO),
+            Some(extent) => {
+                let mut state = self.engine.state.lock();
+                if let Some(id) = self.admit(&mut state, PendingRequest::Plain(reply)) {
+                    let input = Input::Write(id, ImageWrite::of_hole(extent));
+                    self.engine.feed(&mut state, input, DiskWork::Background);
+                }
+            }
+        }
     }
 }

@@ -168,6 +168,7 @@ impl Engine {
             let before = state.status.clone();
             let mut after = state.status(&self.disk_watch).clone();
             (after.serial, after.report.resyncs) = (before.serial, before.report.resyncs.clone());
+            after.space = before.space;
             before.serial == serial && before == after
         };
         let mut is_unchanged = is_progress_only(&mut state);

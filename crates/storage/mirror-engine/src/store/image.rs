@@ -36,7 +36,9 @@ fn whole_blocks(extent: Extent) -> Extent {
 }
 
 fn is_aligned(write: &ImageWrite) -> bool {
-    whole_blocks(write.extent()) == write.extent() && write.data.as_ptr().addr().is_multiple_of(BLOCK_BYTES)
+    !write.is_hole()
+        && whole_blocks(write.extent()) == write.extent()
+        && write.data.as_ptr().addr().is_multiple_of(BLOCK_BYTES)
 }
 
 impl Image {
@@ -70,12 +72,63 @@ impl Image {
             .slice(start..start + extent.length as usize))
     }
 
-    pub fn hash(&self, extent: Extent) -> io::Result<Digest> {
-        let is_hole = match rustix::fs::seek(&self.0, SeekFrom::Data(extent.offset)) {
-            Ok(data_at) => data_at >= extent.end(),
-            Err(errno) => errno == Errno::NXIO,
+    /// Returns the first offset in a range that may have data; none if the range is a hole.
+    fn first_data(&self, extent: Extent) -> Option<u64> {
+        match rustix::fs::seek(&self.0, SeekFrom::Data(extent.offset)) {
+            Ok(data_at) => (data_at < extent.end()).then_some(data_at),
+            Err(errno) => (errno != Errno::NXIO).then_some(extent.offset),
+        }
+    }
+
+    pub fn is_hole(&self, extent: Extent) -> bool {
+        self.first_data(extent).is_none()
+    }
+
+    /// Returns a range without the holes at its ends; none if it is a hole.
+    pub fn without_outer_holes(&self, extent: Extent) -> Option<Extent> {
+        let between = |offset: u64, end: u64| Extent {
+            offset,
+            length: end - offset,
         };
-        if is_hole {
+        let first = self.first_data(extent)?;
+        let mut data_at = first;
+        loop {
+            let hole_at = rustix::fs::seek(&self.0, SeekFrom::Hole(data_at)).ok();
+            let end = hole_at.filter(|hole_at| (data_at + 1..extent.end()).contains(hole_at));
+            let end = end.unwrap_or(extent.end());
+            match self
+                .first_data(between(end, extent.end()))
+                .filter(|_| end < extent.end())
+            {
+                Some(next) => data_at = next,
+                None => return Some(between(first, end)),
+            }
+        }
+    }
+
+    pub fn punch_hole(&self, extent: Extent) -> io::Result<()> {
+        let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+        Ok(rustix::fs::fallocate(&self.0, flags, extent.offset, extent.length)?)
+    }
+
+    /// Gives a range its blocks, and keeps its bytes.
+    pub fn allocate(&self, extent: Extent) -> io::Result<()> {
+        Ok(rustix::fs::fallocate(
+            &self.0,
+            FallocateFlags::KEEP_SIZE,
+            extent.offset,
+            extent.length,
+        )?)
+    }
+
+    /// Extends the image with a hole, durably.
+    pub fn extend(&self, size_bytes: u64) -> io::Result<()> {
+        self.0.set_len(size_bytes.max(self.size_bytes()?))?;
+        self.0.sync_all()
+    }
+
+    pub fn hash(&self, extent: Extent) -> io::Result<Digest> {
+        if self.is_hole(extent) {
             return Ok(Digest::ZEROS);
         }
         let bytes = self.read(extent)?;
@@ -91,6 +144,7 @@ impl Image {
         let is_run = |a: &ImageWrite, b: &ImageWrite| a.extent().end() == b.offset && is_aligned(a) && is_aligned(b);
         for run in writes.chunk_by(is_run) {
             match run {
+                [write] if write.is_hole() => self.punch_hole(write.extent())?,
                 [write] if !is_aligned(write) => self.write_unaligned(write)?,
                 _ => self.write_run(run)?,
             }

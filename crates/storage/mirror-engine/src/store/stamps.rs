@@ -41,10 +41,7 @@ fn chunks_in(file: &Image) -> io::Result<u64> {
 }
 
 fn write_pages(file: &Image, changed: BTreeMap<u64, Buffer>) -> io::Result<()> {
-    let write = |(page, bytes): (u64, Buffer)| ImageWrite {
-        offset: pages(page, 1).offset,
-        data: bytes.freeze(),
-    };
+    let write = |(page, bytes): (u64, Buffer)| ImageWrite::of_data(pages(page, 1).offset, bytes.freeze());
     file.write(&changed.into_iter().map(write).collect::<Vec<_>>())
 }
 

@@ -17,7 +17,7 @@ fn open(folder: &Path) -> io::Result<(CopyStore, CopyHeader)> {
 
 fn write(store: &mut CopyStore, offset: u64, data: Vec<u8>, keeps_undo: bool) {
     let data = Bytes::from(data);
-    let writes = vec![ImageWrite { offset, data }];
+    let writes = vec![ImageWrite::of_data(offset, data)];
     store.perform(&DiskTask::Write { writes, keeps_undo }).unwrap();
 }
 
@@ -118,4 +118,24 @@ fn stamps_outlive_the_process_but_not_beside_a_header_of_the_first_format() {
     );
     let bytes = fs::read(folder.path().join("stamps")).unwrap();
     assert_eq!((bytes.len(), &bytes[..8]), (4096, &[0, 0, 0, 0, 0, 0, 0, 7][..]));
+}
+
+#[test]
+fn a_discard_loses_the_holes_at_its_ends_and_leaves_a_hole() {
+    let folder = tempfile::tempdir().unwrap();
+    let record = MirrorRecord::new_thin(VolumeId(2), 0, 1, 1_500);
+    let (mut store, _) = CopyStore::open(folder.path(), CopyId(1), &record).unwrap();
+    assert_eq!(store.image.without_outer_holes(ALL), None);
+    for offset in [2 << 17, 5 << 17, 9 << 17] {
+        write(&mut store, offset, vec![1; 1 << 17], false);
+    }
+    store.perform(&DiskTask::Sync).unwrap();
+    let inner = store.image.without_outer_holes(ALL).unwrap();
+    assert_eq!((inner.offset, inner.end()), (2 << 17, 6 << 17));
+    let (writes, keeps_undo) = (vec![ImageWrite::of_hole(inner)], false);
+    store.perform(&DiskTask::Write { writes, keeps_undo }).unwrap();
+    assert_eq!(
+        store.perform(&DiskTask::Probe(ALL)).unwrap(),
+        DiskAnswer::Digest(Digest::ZEROS)
+    );
 }

@@ -153,11 +153,7 @@ impl UndoLog {
     pub fn apply(&self, image: &Image) -> io::Result<()> {
         let mut offset = 0;
         while let Some(KeptRange { range, data, next }) = self.read_at(offset)? {
-            let write = ImageWrite {
-                offset: extent_of(range).offset,
-                data,
-            };
-            image.write(&[write])?;
+            image.write(&[ImageWrite::of_data(extent_of(range).offset, data)])?;
             offset = next;
         }
         Ok(())

@@ -18,7 +18,7 @@ impl RangeSet {
         Some(word * 64 + u64::from(bits.trailing_zeros()))
     }
 
-    pub fn pop_first(&mut self) -> Option<u64> {
+    fn pop_first(&mut self) -> Option<u64> {
         let first = self.first()?;
         let mut word = self.0.first_entry()?;
         *word.get_mut() &= !(1 << (first % 64));

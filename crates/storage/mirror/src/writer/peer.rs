@@ -55,6 +55,8 @@ pub(super) struct Stream {
     pub size_bytes: u64,
     /// The copy's position when it answered the greeting.
     pub position: Option<StreamPosition>,
+    /// The space by which a thin volume may grow on the copy's disk.
+    pub room_bytes: Option<u64>,
     pub resync: Option<Resync>,
     /// The copy has been asked for a promise since it answered the greeting.
     pub is_asked: bool,
@@ -123,8 +125,14 @@ impl Stream {
     /// Sends a range that the writer's disk has read.
     pub fn repair(&mut self, local: &mut LocalCopy, data: Bytes) {
         if let Some(extent) = self.resync.as_mut().and_then(Resync::finish_read) {
-            let offset = extent.offset;
-            self.send_data(local, extent.length, Message::Repair(ImageWrite { offset, data }));
+            let writes = if local.record.is_thin {
+                ImageWrite::sparse(extent.offset, &data, local.settings.range_bytes)
+            } else {
+                vec![ImageWrite::of_data(extent.offset, data)]
+            };
+            for write in writes {
+                self.send_data(local, write.extent().length, Message::Repair(write));
+            }
         }
     }
 }
@@ -162,6 +170,7 @@ impl Peer {
             epoch: local.header.epoch,
             members: local.header.members.clone(),
             promise_ms,
+            used_bytes: local.space.map(|space| space.used_bytes),
         };
         let stream = self.stream.insert(Stream {
             link,
@@ -169,6 +178,7 @@ impl Peer {
             image: ImageId::default(),
             size_bytes: 0,
             position: None,
+            room_bytes: None,
             resync: None,
             is_asked: false,
             questions: VecDeque::new(),
@@ -262,8 +272,13 @@ impl Peer {
                 Piece::ListStamps(chunks) => stream.ask(local, Question::Stamps, Message::ListStamps(chunks)),
                 Piece::Compare(extent) => {
                     let then = Then::Writer(local.header.epoch, WriterStep::Hashed(link, extent));
-                    local.disk.push(DiskTask::Hash(extent), then);
-                    stream.ask(local, Question::Hash, Message::Hash(extent));
+                    let (task, question) = if extent.length > local.settings.chunk_bytes {
+                        (DiskTask::Probe(extent), Message::Probe(extent))
+                    } else {
+                        (DiskTask::Hash(extent), Message::Hash(extent))
+                    };
+                    local.disk.push(task, then);
+                    stream.ask(local, Question::Hash, question);
                 }
             }
         }
@@ -292,6 +307,10 @@ impl Peer {
         let Some(stream) = &mut self.stream else { return };
         if let Message::Reserved { size_bytes } = message {
             stream.size_bytes = size_bytes;
+            return;
+        }
+        if let Message::Room { room_bytes } = message {
+            stream.room_bytes = Some(room_bytes);
             return;
         }
         let Some((question, bytes)) = stream.questions.pop_front() else {

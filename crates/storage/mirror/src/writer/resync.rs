@@ -5,6 +5,8 @@
 //! range wait in between, because the repair would otherwise undo them on the copy.
 //!
 //! Stamps need no such moment. A joining copy takes none, and a write since its answer has changed the writer's stamp.
+//!
+//! A thin volume is mostly holes. Its copies first probe a whole run of chunks, and split it unless both have a hole.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -17,6 +19,8 @@ use crate::report::ResyncProgress;
 
 /// The most chunks that are being hashed or read for one copy.
 const CHUNKS_IN_FLIGHT_MAX: usize = 4;
+/// The number of parts into which a run of chunks is split.
+const PARTS_PER_RUN: u64 = 4;
 /// The time for which an unused rate can be saved up. It evens out late timers.
 const BURST_US: u64 = 20_000;
 
@@ -67,6 +71,8 @@ pub(super) struct Resync {
     pub repairs: bool,
     /// The number of chunks of which a digest is missing.
     comparing: usize,
+    /// The parts of runs that are still to be compared, the first one last.
+    parts: Vec<Extent>,
     own: VecDeque<(Extent, Digest)>,
     theirs: VecDeque<Digest>,
     /// The ranges that are being read for a repair.
@@ -81,6 +87,7 @@ impl Resync {
             plan,
             repairs,
             comparing: 0,
+            parts: Vec::new(),
             own: VecDeque::new(),
             theirs: VecDeque::new(),
             reading: VecDeque::new(),
@@ -121,6 +128,7 @@ impl Resync {
 
     fn has_pieces(&self) -> bool {
         match &self.plan {
+            _ if !self.parts.is_empty() => true,
             Plan::Compare { offset } => *offset < self.progress.total_bytes,
             Plan::CompareByStamps {
                 unasked_bytes,
@@ -146,9 +154,17 @@ impl Resync {
 
     pub fn next_piece(&mut self, local: &LocalCopy) -> Option<Piece> {
         let (settings, chunk_bytes) = (&local.settings, local.settings.chunk_bytes);
-        let offset = match &mut self.plan {
-            Plan::Compare { offset } => std::mem::replace(offset, *offset + chunk_bytes),
-            Plan::CompareByStamps { doubtful, .. } if !doubtful.is_empty() => doubtful.pop_first()? * chunk_bytes,
+        let total_bytes = self.progress.total_bytes;
+        let run_bytes = if local.record.is_thin { total_bytes } else { chunk_bytes };
+        let mut extent = match &mut self.plan {
+            _ if !self.parts.is_empty() => self.parts.pop()?,
+            Plan::Compare { offset } => Extent {
+                offset: std::mem::replace(offset, *offset + run_bytes),
+                length: run_bytes,
+            },
+            Plan::CompareByStamps { doubtful, .. } if !doubtful.is_empty() => {
+                doubtful.pop_run(chunk_bytes, run_bytes)?
+            }
             Plan::CompareByStamps {
                 asked, unasked_bytes, ..
             } => {
@@ -159,9 +175,9 @@ impl Resync {
             }
             Plan::Send(ranges) => return ranges.pop_run(settings.range_bytes, chunk_bytes).map(Piece::Send),
         };
-        let length = chunk_bytes.min(self.progress.total_bytes - offset);
+        extent.length = extent.length.min(total_bytes - extent.offset);
         self.comparing += 1;
-        Some(Piece::Compare(Extent { offset, length }))
+        Some(Piece::Compare(extent))
     }
 
     /// Notes the copy's answer to the last question for stamps.
@@ -202,6 +218,15 @@ impl Resync {
         self.theirs.push_back(digest);
     }
 
+    fn split(&mut self, run: Extent, chunk_bytes: u64) {
+        let part_bytes = run.length.div_ceil(PARTS_PER_RUN * chunk_bytes) * chunk_bytes;
+        let part = |index: u64| Extent {
+            offset: run.offset + index * part_bytes,
+            length: part_bytes.min(run.length - index * part_bytes),
+        };
+        self.parts.extend((0..run.length.div_ceil(part_bytes)).rev().map(part));
+    }
+
     /// Compares the chunks of which both digests have arrived. Returns those that differ and are not repaired.
     pub fn compare(&mut self, local: &mut LocalCopy, link: LinkId) -> Vec<u64> {
         let mut differing = Vec::new();
@@ -210,7 +235,9 @@ impl Resync {
         {
             self.comparing -= 1;
             let differs = self.theirs.pop_front() != Some(own);
-            if differs && self.repairs {
+            if extent.length > local.settings.chunk_bytes && (differs || own != Digest::ZEROS) {
+                self.split(extent, local.settings.chunk_bytes);
+            } else if differs && self.repairs {
                 self.read(local, link, extent);
             } else {
                 self.progress.done_bytes += extent.length;
