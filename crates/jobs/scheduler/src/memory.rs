@@ -14,7 +14,7 @@ use crate::network::addresses::AddressBook;
 use crate::placement::ports::PortTable;
 use crate::{
     Allocation, ClientStatus, DesiredStatus, GroupSummary, JobDeployment, JobEvaluation, JobRecord, JobVersion,
-    NamespacedName, WorkId, WorkNode, WorkState,
+    NamespacedName, TaskGroup, WorkId, WorkNode, WorkState,
 };
 
 /// Processor time, memory and disk space.
@@ -32,6 +32,24 @@ impl ResourceAmount {
             memory_mb: allocation.reserved.values().map(|task| task.memory_mb).sum(),
             disk_mb: allocation.disk_mb,
         }
+    }
+
+    /// Returns the resources of a group, without its whole cores.
+    pub fn of_group(group: &TaskGroup) -> Self {
+        let of_tasks = group.tasks.iter().map(|task| Self {
+            cpu_mhz: if task.resources.cores == 0 {
+                task.resources.cpu_mhz
+            } else {
+                0
+            },
+            memory_mb: task.resources.memory_mb,
+            disk_mb: 0,
+        });
+        let disk = Self {
+            disk_mb: group.ephemeral_disk.size_mb,
+            ..Self::default()
+        };
+        of_tasks.fold(disk, Self::plus)
     }
 
     pub const fn of_node(node: &WorkNode) -> Self {
@@ -79,6 +97,8 @@ pub(crate) struct NodeLoad {
     pub used: ResourceAmount,
     /// The part of `used` that stopping allocations hold.
     pub leaving: ResourceAmount,
+    /// The number of live allocations.
+    pub replicas: u32,
 }
 
 /// The number of live allocations that one group has on a node.
@@ -340,6 +360,7 @@ impl WorkState {
         load.used = change(load.used, amount);
         if allocation.is_live() {
             sums.count_live(allocation, is_added);
+            load.replicas = load.replicas.saturating_add_signed(if is_added { 1 } else { -1 });
         } else {
             load.leaving = change(load.leaving, amount);
         }

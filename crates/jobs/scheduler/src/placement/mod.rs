@@ -4,5 +4,6 @@ pub(crate) mod constraints;
 pub(crate) mod ports;
 pub(crate) mod ranking;
 pub(crate) mod relocation;
+pub(crate) mod spreading;
 pub(crate) mod untrusted;
 pub(crate) mod version_ranges;

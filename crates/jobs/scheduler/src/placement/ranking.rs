@@ -2,8 +2,9 @@
 //!
 //! A node has to pass the group's filters, which are evaluated at most once, and has to have room. Among those that do, the
 //! order is: not a node on which the instance has failed; the node with its data; affinities and spreads; the fewest
-//! allocations of its group; the fullest node. Rejected: Nomad's average of scores, in which a fuller node can outweigh an
-//! affinity, and which needs floating point.
+//! allocations of its group; the fullest node. For a Compose service, [`ProjectSpread`] and the emptiest node take the place
+//! of the last. Rejected: Nomad's average of scores, in which a fuller node can outweigh an affinity, and which needs floating
+//! point.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -11,6 +12,7 @@ use std::sync::Arc;
 
 use super::constraints::{NodeCondition, matches_pieces, resolve_target};
 use super::ports::ports_of;
+use super::spreading::ProjectSpread;
 use super::untrusted::UntrustedAccess;
 use crate::memory::{NodeLoad, ResourceAmount};
 use crate::volumes::data_claims::{DataPin, volume_name};
@@ -102,6 +104,8 @@ pub(crate) struct NodeRanking {
     distinct_in_group: bool,
     distinct_in_job: bool,
     volumes_by_index: Vec<VolumeRequest>,
+    /// The other services of a Compose project; none until there is a choice between nodes.
+    project: Option<ProjectSpread>,
     /// The node at which the next sample begins.
     cursor: usize,
     /// A search of all nodes found none with room now.
@@ -111,7 +115,7 @@ pub(crate) struct NodeRanking {
 impl NodeRanking {
     pub fn new(state: &mut WorkState, version: Arc<JobVersion>, group_position: usize) -> Self {
         let group = &version.job.task_groups[group_position];
-        let sum = |of: fn(&TaskSpec) -> u64| group.tasks.iter().map(of).fold(0, u64::saturating_add);
+        let cores = group.tasks.iter().map(|task| task.resources.cores);
         let nodes = state.all::<WorkNode>().map(|node| RankedNode {
             node: node.clone(),
             is_open: node.is_open(),
@@ -124,18 +128,8 @@ impl NodeRanking {
             version: version.clone(),
             ports: ports_of(group),
             group_position,
-            amount: ResourceAmount {
-                cpu_mhz: sum(|task| {
-                    if task.resources.cores == 0 {
-                        task.resources.cpu_mhz
-                    } else {
-                        0
-                    }
-                }),
-                memory_mb: sum(|task| task.resources.memory_mb),
-                disk_mb: group.ephemeral_disk.size_mb,
-            },
-            cores: sum(|task| task.resources.cores),
+            amount: ResourceAmount::of_group(group),
+            cores: cores.fold(0, u64::saturating_add),
             nodes: nodes.collect(),
             conditions: Vec::new(),
             untrusted: UntrustedAccess::of(state, &version.job, group),
@@ -150,6 +144,7 @@ impl NodeRanking {
                 .filter(|volume| volume.per_alloc)
                 .cloned()
                 .collect(),
+            project: None,
             cursor: state.draw().0 as u32 as usize,
             is_full: false,
         };
@@ -486,6 +481,16 @@ impl NodeRanking {
         query.only.is_none() && query.pin.is_none() && query.replaced.is_none() && self.volumes_by_index.is_empty()
     }
 
+    /// Returns the position at which the nodes are ranked first, which also decides between equal ones. For a replacement it
+    /// is not random, or a forecast could not know which room is left for the next one.
+    fn first_of_sample(&self, query: &NodeQuery<'_>) -> usize {
+        let Some(left) = query.avoided.first() else {
+            return self.cursor;
+        };
+        let instance = (self.version.indexes.create as usize).wrapping_add(query.index as usize);
+        (left.0 as u32 as usize).wrapping_add(instance.wrapping_mul(limits::RANKED_NODES_MAX))
+    }
+
     fn search(
         &mut self,
         state: &WorkState,
@@ -495,9 +500,16 @@ impl NodeRanking {
         let only = query.only.or(query.pin.and_then(DataPin::only_node));
         let (start, length) = match only {
             Some(node) => (self.position_of(node)?, 1),
-            None => (self.cursor.checked_rem(self.nodes.len())?, self.nodes.len()),
+            None => (
+                self.first_of_sample(query).checked_rem(self.nodes.len())?,
+                self.nodes.len(),
+            ),
         };
-        let ranks_all = !(self.affinities.is_empty() && self.spreads.is_empty());
+        if only.is_none() && self.project.is_none() && self.version.job.is_from_compose() {
+            self.project = Some(ProjectSpread::new(state, &self.version.job, self.group()));
+        }
+        let ranks_all = !(self.affinities.is_empty() && self.spreads.is_empty())
+            || self.project.as_ref().is_some_and(ProjectSpread::needs_all_nodes);
         let boosts: Vec<Vec<i64>> = self
             .spreads
             .iter()
@@ -516,12 +528,28 @@ impl NodeRanking {
                 continue;
             };
             let ranked = &self.nodes[at];
+            let spread = self.project.as_ref().map(|project| {
+                let is_replaced_here = query.replaced.is_some_and(|old| old.node == ranked.node.id);
+                let replicas = ranked.load.map_or(0, |load| load.replicas);
+                project.rank(
+                    state,
+                    &ranked.node,
+                    replicas.saturating_sub(is_replaced_here.into()),
+                    used,
+                )
+            });
+            let fullness = fullness(used, &ranked.node);
             let rank = (
                 !query.avoided.contains(&ranked.node.id),
                 preferred == Some(at),
                 self.preference(at, &boosts),
                 Reverse(ranked.of_group),
-                fullness(used, &ranked.node),
+                spread,
+                if spread.is_some() {
+                    u64::MAX - fullness
+                } else {
+                    fullness
+                },
             );
             if best.is_none_or(|(best, _)| rank > best) {
                 if self.check_ports(state, at, query, promised).is_err() {

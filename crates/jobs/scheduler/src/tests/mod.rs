@@ -25,6 +25,7 @@ mod relative_mounts;
 mod relocation;
 mod required_pulls;
 mod speed;
+mod spreading;
 mod transcripts;
 mod transfers;
 mod untrusted;

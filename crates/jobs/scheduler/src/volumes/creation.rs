@@ -12,6 +12,7 @@ use super::data_claims::{GroupData, NAMED_VOLUME, volumes_of};
 use super::placement::GroupVolumes;
 use crate::nodes::sanitize::bounded_text;
 use crate::placement::ranking::NodeRanking;
+use crate::placement::spreading::project_data_nodes;
 use crate::{
     Allocation, ImageFolder, ImageVolumeOwner, JobDocument, NamespacedName, TransferCommand, VolumeKey, VolumeOwner,
     VolumeStatus, VolumeTransfer, WorkId, WorkNode, WorkRefused, WorkState, limits,
@@ -114,6 +115,13 @@ impl WorkState {
             rankings.push(NodeRanking::new(&mut trial, Arc::clone(&version), position));
         }
         if candidates.is_empty() {
+            // The plan does not know of the volume of an image.
+            let owner = of_image.and_then(|owner| version.job.group(&owner.group));
+            candidates.extend(
+                owner
+                    .into_iter()
+                    .flat_map(|owner| project_data_nodes(&trial, &version.job, owner)),
+            );
             // An update places a service with data only when its former allocation has ended, and prefers the node of that one.
             hosts.sort_unstable();
             candidates.extend(hosts.iter().rev().map(|(_, _, node)| *node));
