@@ -219,6 +219,7 @@ fn read_route<'a>(path: &[&'a str]) -> Option<(ReadRoute, &'a str)> {
         ["job", id, "services"] => (id, Job(JOBS), &[Allocations], jobs::services),
         ["job", id, "scale"] => (id, Job(JOB_SCALE), &[Jobs, Allocations], jobs::scale_status),
         ["revoada", "rebalance", id] => (id, Job(JOBS), &[Allocations], jobs::rebalance_step),
+        ["revoada", "rebalance", id, "writers"] => (id, Job(JOBS), &[Allocations], jobs::writer_rebalance_step),
         ["revoada", "jobs"] => ("", ReadSubject::Jobs, reports::TABLES, reports::list),
         ["revoada", "job", id] => (id, Job(JOBS), reports::TABLES, reports::get),
         ["revoada", "job", id, "versions"] => (id, Job(JOBS), &[Versions, Deployments], reports::versions::list),

@@ -46,6 +46,12 @@ pub(crate) fn rebalance_step(view: &ReadView) -> NomadAnswer {
     view.json(&serde_json::json!(view.state.rebalance_step(&view.key())))
 }
 
+/// The same for the writers of its mirrored volumes. The client makes a move by moving the volume.
+pub(crate) fn writer_rebalance_step(view: &ReadView) -> NomadAnswer {
+    named_job(view)?;
+    view.json(&serde_json::json!(view.state.writer_rebalance_step(&view.key())))
+}
+
 pub(crate) fn versions(view: &ReadView) -> NomadAnswer {
     let (job, _) = named_job(view).map_err(|_| NomadRefusal::not_found("job versions not found"))?;
     let versions = ShownVersion::all(&view.standing, &view.state, &job.key);

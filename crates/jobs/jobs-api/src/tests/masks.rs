@@ -31,6 +31,7 @@ const ROUTES: &str = r#"
     -ooo GET job/shop/services
     -ooo GET job/shop/scale
     -ooo GET revoada/rebalance/shop
+    -ooo GET revoada/rebalance/shop/writers
     -ooo GET revoada/jobs
     -ooo GET revoada/job/shop
     -ooo GET revoada/events

@@ -7,3 +7,4 @@ pub(crate) mod relocation;
 pub(crate) mod spreading;
 pub(crate) mod untrusted;
 pub(crate) mod version_ranges;
+mod writers;

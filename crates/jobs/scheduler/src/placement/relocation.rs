@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::ranking::{NodeQuery, PromisedRoom};
 use crate::jobs::instances::GroupPlacer;
+use crate::volumes::data_claims::DataPin;
 use crate::{Allocation, ClientStatus, JobType, JobVersion, NamespacedName, WorkId, WorkNode, WorkState};
 
 /// The beginning of the `desired_description` of an allocation that keeps running on a draining node. The reason follows.
@@ -63,9 +64,28 @@ pub enum RebalanceStep {
         /// The name of its node.
         from: String,
     },
+    /// Moving this mirrored volume takes its writer to a node with fewer replicas that use such volumes.
+    MoveWriter {
+        /// The volume, in the job's namespace.
+        volume: String,
+        /// The name of its writer's node.
+        from: String,
+        /// The name of the other node.
+        to: String,
+        /// The groups that restart, as `JOB/GROUP`.
+        services: Vec<String>,
+    },
 }
 
 impl GroupPlacer {
+    /// Returns the pin that all its data gives an instance. `leaving` is the node that it is about to leave.
+    pub fn pin(&mut self, state: &WorkState, index: u32, leaving: Option<WorkId>) -> Option<DataPin> {
+        let group = self.ranking.group();
+        let claimed = self.data.pin(state, group, index);
+        let pin = self.volumes.pin(state, &self.data, group, index, claimed);
+        state.pin_with_mirrors(pin, (&*self.ranking.version.job, group, index), leaving)
+    }
+
     /// Returns the node that the replacement of a live allocation would get if the allocation were moved now.
     pub fn destination(
         &mut self,
@@ -73,11 +93,8 @@ impl GroupPlacer {
         allocation: &Allocation,
         promised: &PromisedRoom,
     ) -> Result<Arc<WorkNode>, MoveObstacle> {
-        let (group, index) = (self.ranking.group(), allocation.index);
-        let claimed = self.data.pin(state, group, index);
-        let pin = self.volumes.pin(state, &self.data, group, index, claimed);
-        let instance = (&*self.ranking.version.job, group, index);
-        let pin = state.pin_with_mirrors(pin, instance, Some(allocation.node));
+        let index = allocation.index;
+        let pin = self.pin(state, index, Some(allocation.node));
         let companion = pin.is_none().then(|| self.ties.companion(state, index)).flatten();
         let earlier = allocation.reschedules.iter().map(|event| event.previous_node);
         let query = NodeQuery {
@@ -164,7 +181,7 @@ impl WorkState {
 }
 
 /// Returns true if an allocation runs, and is not known to be unhealthy. Only deployments and moves ask for a verdict.
-fn is_serving(allocation: &Allocation, needs_verdict: bool) -> bool {
+pub(super) fn is_serving(allocation: &Allocation, needs_verdict: bool) -> bool {
     allocation.state.status == ClientStatus::Running && allocation.verdict().unwrap_or(!needs_verdict)
 }
 

@@ -10,6 +10,7 @@ mod promises;
 mod replacements;
 mod room;
 mod trials;
+mod writers;
 
 use revoada_mirror::{Change, CopyState, ImageId, Proposal};
 

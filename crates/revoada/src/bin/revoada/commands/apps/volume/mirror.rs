@@ -181,8 +181,15 @@ pub async fn recover(context: &CommandContext, arguments: &RecoverArguments) -> 
     context.out.value(&fields, || printable(&sentence) + "\n")
 }
 
-/// Moves a volume to a node, which gets a copy first if it has none, and returns when it is mounted there.
 pub async fn relocate(context: &CommandContext, volume: &NamedVolume, to: &str) -> Result<(), CliError> {
+    let node = move_writer(context, volume, to).await?;
+    let fields = json!({"name": volume.name, "namespace": volume.namespace, "node": node});
+    let text = || format!("moved {:?} to {}\n", volume.name, printable(&node));
+    context.out.value(&fields, text)
+}
+
+/// Moves a volume to a node, which gets a copy first if it has none. Returns that node's name when it is mounted there.
+pub async fn move_writer(context: &CommandContext, volume: &NamedVolume, to: &str) -> Result<String, CliError> {
     for_trial_volumes(context, Some(to)).await;
     let mut interruption = Interruption::listen_except_hangup()?;
     call(context, &change(volume, "place").with("to", to)).await?;
@@ -202,17 +209,14 @@ pub async fn relocate(context: &CommandContext, volume: &NamedVolume, to: &str) 
         }
         outcome_of_move(mirror, to)
     };
-    let node = tokio::select! {
-        node = moved => node?,
+    tokio::select! {
+        node = moved => node,
         () = interruption.received() => {
             let (name, namespace) = (shell_word(&volume.name), shell_word(&volume.namespace));
-            return Err(CliError::new(ErrorKind::OutcomeUnknown, "interrupted; the cluster goes on with the move")
-                .hint(format!("to end it, run: revoada volume cancel {name} -n {namespace}")));
+            Err(CliError::new(ErrorKind::OutcomeUnknown, "interrupted; the cluster goes on with the move")
+                .hint(format!("to end it, run: revoada volume cancel {name} -n {namespace}")))
         }
-    };
-    let fields = json!({"name": volume.name, "namespace": volume.namespace, "node": node});
-    let text = || format!("moved {:?} to {}\n", volume.name, printable(&node));
-    context.out.value(&fields, text)
+    }
 }
 
 /// Returns the name of the node `to`, if a move that has ended has left the volume there.
