@@ -41,6 +41,7 @@ macro_rules! named_states {
         }
     };
 }
+pub(crate) use named_states;
 
 /// How good a state is, which decides its colour.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -290,7 +291,7 @@ impl JobReport {
     }
 }
 
-fn qualified_name(namespace: &str, name: &str) -> String {
+pub(crate) fn qualified_name(namespace: &str, name: &str) -> String {
     match namespace {
         "default" => name.to_owned(),
         _ => format!("{namespace}/{name}"),

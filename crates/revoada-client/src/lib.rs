@@ -24,6 +24,7 @@ mod endpoint;
 pub mod engine_login;
 mod error;
 mod failure;
+pub mod forecasts;
 mod framed;
 pub mod frames;
 mod http;

@@ -14,7 +14,7 @@ use revoada_store::access::{AccessControl, AuthenticatedCaller, CallerStanding};
 use revoada_store::audit::AuditTrail;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use tokio::sync::{RwLock, Semaphore};
+use tokio::sync::{Mutex, RwLock, Semaphore};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::events::EventBuffer;
@@ -42,6 +42,8 @@ pub(crate) struct NomadServer {
     pub _transfer_task: AbortOnDropHandle<()>,
     pub requests: Arc<Semaphore>,
     pub workers: Arc<Semaphore>,
+    /// Held during a forecast, so that forecasts never take more than one of the workers.
+    pub forecasts: Arc<Mutex<()>>,
     /// Submissions and the commands of administrators share this lock. Any other command takes it alone from the check of
     /// the stored versions to its commit, so that no version with host options arrives between the two.
     pub versions: RwLock<()>,

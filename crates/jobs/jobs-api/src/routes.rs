@@ -75,6 +75,7 @@ impl NomadApi {
             access,
             requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
             workers: Arc::new(Semaphore::new(WORKERS_MAX)),
+            forecasts: Arc::default(),
             versions: RwLock::new(()),
         }))
     }
@@ -288,6 +289,8 @@ fn handler<'a>(
         (&Method::GET, ["agent", "monitor"]) => Box::pin(event_stream::monitor(call)),
         (&Method::GET, ["acl", "token", "self"]) => Box::pin(acl::own_token(call)),
         (&Method::GET, ["revoada", "usage"]) => Box::pin(reports::usage::of_jobs(call)),
+        (&Method::GET, ["revoada", "outage"]) => Box::pin(reports::forecasts::of_outage(call)),
+        (&Method::GET, ["revoada", "survival"]) => Box::pin(reports::forecasts::of_applications(call)),
         (&Method::GET, ["revoada", "network"]) => Box::pin(crate::network::summary(call)),
         (&Method::GET, ["revoada", "untrusted"]) => Box::pin(crate::untrusted::list(call)),
         (&Method::DELETE, ["revoada", "untrusted"]) => Box::pin(crate::untrusted::change(call, false)),

@@ -1,4 +1,5 @@
-//! "What if these two die?": the simulation's forecast for the nodes whose switches are on.
+//! "What if these two die?": for the nodes whose switches are on, the simulation's forecast of the roles and the scheduler's
+//! forecast of the services.
 //!
 //! The switches are parameters of the URL, so a forecast follows the cluster as it changes, and can be sent to a colleague.
 //! Rejected: keeping them in the session, which all tabs share.
@@ -8,7 +9,7 @@ use std::collections::BTreeSet;
 use askama::Template;
 use askama::filters::HtmlSafe;
 use revoada_client::Failure;
-use revoada_client::nomad_answers::Allocation;
+use revoada_client::forecasts::ServiceOutage;
 use revoada_core::NodeId;
 use revoada_core::access::{AccessRequest, AccessVerb, cluster_resource};
 use revoada_core::error::ErrorKind;
@@ -18,12 +19,12 @@ use revoada_sim::fleet::{OutageEvent, OutageForecast, OutageStep, RunningCluster
 use revoada_store::admin::ClusterStatus;
 use serde_json::Value;
 
-use super::applications::{read_nomad, runs_jobs};
+use super::applications::{read_aside, read_nomad, runs_jobs};
 use super::outage_volumes;
 use crate::calls::{nomad_path, off_thread};
 use crate::limits::{READ_WITHIN, SUMMARY_ITEMS_MAX};
 use crate::parts::{PageProse, PageTone};
-use crate::text::{listed, span};
+use crate::text::{listed, sentence, span};
 use crate::visit::PageVisit;
 
 struct OutageLine {
@@ -75,10 +76,17 @@ pub async fn forecast(visit: &PageVisit, dying: &BTreeSet<&str>) -> OutagePanel 
                     "The page cannot read the declaration, so it assumes the topology with which {own} started."
                 )));
             }
-            let work = allocations(visit, dying, forecast.survives.is_some()).await;
-            let data = volumes(visit, dying, forecast.survives.is_some()).await;
-            let remarks = work.iter().chain(&data);
-            panel.remarks.extend(remarks.map(|remark| PageProse::new(remark)));
+            if runs_jobs(visit) {
+                match services(visit, dying).await {
+                    Ok(outages) => panel.describe_services(outages),
+                    Err(failure) => panel.remarks.push(PageProse::new(&format!(
+                        "There is no forecast for the applications: {}",
+                        failure.message
+                    ))),
+                }
+                let data = volumes(visit, dying).await;
+                panel.remarks.extend(data.iter().map(|text| PageProse::new(text)));
+            }
         }
         Err(failure) => {
             "No forecast".clone_into(&mut panel.verdict);
@@ -211,46 +219,93 @@ fn line_of(step: &OutageStep) -> OutageLine {
     OutageLine { after, text }
 }
 
-/// Describes the volumes that have data on the dying nodes, as far as the visitor may see them.
-async fn volumes(visit: &PageVisit, dying: &BTreeSet<&str>, keeps_quorum: bool) -> Vec<String> {
-    if !runs_jobs(visit) {
-        return Vec::new();
+/// Returns the first sentences, and one that counts the others.
+fn bounded(mut sentences: Vec<String>, one: &str, several: &str) -> Vec<String> {
+    if sentences.len() > SUMMARY_ITEMS_MAX {
+        let more = sentences.split_off(SUMMARY_ITEMS_MAX).len() as u64;
+        sentences.push(format!("It also affects {}.", counted(more, one, several)));
     }
-    let all = read_nomad::<Vec<VolumeSummary>>(visit, nomad_path(&["revoada", "volumes"], "*")).await;
-    let forecasts = all.iter().flatten();
-    let mut remarks: Vec<String> = forecasts
-        .filter_map(|volume| outage_volumes::forecast(volume, dying, keeps_quorum))
-        .collect();
-    if remarks.len() > SUMMARY_ITEMS_MAX {
-        let more = remarks.split_off(SUMMARY_ITEMS_MAX).len() as u64;
-        remarks.push(format!(
-            "It also affects {}.",
-            counted(more, "more volume", "more volumes")
-        ));
-    }
-    remarks
+    sentences
 }
 
-/// Describes the allocations on the dying nodes, as far as the visitor may see them.
-async fn allocations(visit: &PageVisit, dying: &BTreeSet<&str>, keeps_quorum: bool) -> Option<String> {
-    if !runs_jobs(visit) {
-        return None;
-    }
-    let path = nomad_path(&["allocations"], "*").parameter("task_states", Some(false));
-    let path = path.parameter("filter", Some(r#"ClientStatus == "running""#));
-    let all: Vec<Allocation> = read_nomad(visit, path).await.ok()?;
-    let lost = all.iter().filter(|one| dying.contains(one.node_name.as_str()));
-    let jobs: BTreeSet<&str> = lost.clone().map(|one| one.job_id.as_str()).collect();
-    if jobs.is_empty() {
-        return Some("No replica runs there.".to_owned());
-    }
-    let jobs: Vec<String> = jobs.into_iter().map(str::to_owned).collect();
-    let then = match keeps_quorum {
-        true => {
-            "Other nodes take over if they have capacity, except for system jobs and groups with data on the failed nodes"
+/// Describes the volumes that have data on the dying nodes, as far as the visitor may see them.
+async fn volumes(visit: &PageVisit, dying: &BTreeSet<&str>) -> Vec<String> {
+    let all = read_nomad::<Vec<VolumeSummary>>(visit, nomad_path(&["revoada", "volumes"], "*")).await;
+    let sentences = all.iter().flatten();
+    let sentences = sentences.filter_map(|volume| outage_volumes::remaining_data(volume, dying));
+    bounded(sentences.collect(), "more volume", "more volumes")
+}
+
+/// Asks the leader what becomes of the services that the visitor may see.
+async fn services(visit: &PageVisit, dying: &BTreeSet<&str>) -> Result<Vec<ServiceOutage>, Failure> {
+    let path = nomad_path(&["revoada", "outage"], "*");
+    let path = dying.iter().fold(path, |path, node| path.parameter("node", Some(node)));
+    read_aside(visit, path).await
+}
+
+impl OutagePanel {
+    /// Adds the effects on services, the worst first, and lets them decide the verdict of a cluster that keeps its quorum.
+    fn describe_services(&mut self, mut outages: Vec<ServiceOutage>) {
+        outages.sort_by_key(|one| (one.left > 0, one.reason.is_empty()));
+        let stopped = outages.iter().filter(|one| one.left == 0);
+        let stopped = Vec::from_iter(BTreeSet::from_iter(stopped.map(ServiceOutage::qualified_job)));
+        if self.tone != PageTone::Bad && !stopped.is_empty() {
+            self.tone = PageTone::Bad;
+            self.verdict = format!("The quorum holds, but {} would not survive", listed(&stopped));
+        } else if self.tone == PageTone::Good && outages.iter().any(|one| !one.reason.is_empty()) {
+            self.tone = PageTone::Warn;
         }
-        false => "Nothing replaces replicas without a quorum",
-    };
-    let count = counted(lost.count() as u64, "replica", "replicas");
-    Some(format!("{count} of {} would be lost. {then}.", listed(&jobs)))
+        let sentences = outages.iter().map(|one| match &*one.remedy {
+            "" => format!("{}.", one.sentence()),
+            remedy => format!("{}. {}", one.sentence(), sentence(remedy)),
+        });
+        let mut sentences = bounded(sentences.collect(), "more service", "more services");
+        if sentences.is_empty() {
+            sentences.push("No service is affected.".to_owned());
+        }
+        self.remarks.extend(sentences.iter().map(|text| PageProse::new(text)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_service_that_no_node_takes_over_turns_the_verdict() {
+        let moved = ServiceOutage {
+            job: "shop".to_owned(),
+            namespace: "default".to_owned(),
+            service: "web".to_owned(),
+            replicas: 1,
+            lost: 1,
+            left: 1,
+            moves_to: vec!["node-2".to_owned()],
+            ..ServiceOutage::default()
+        };
+        let stopped = ServiceOutage {
+            namespace: "test".to_owned(),
+            left: 0,
+            reason: "no other node takes over".to_owned(),
+            remedy: "add a node".to_owned(),
+            ..moved.clone()
+        };
+        let mut panel = OutagePanel {
+            question: "If node-1 dies".to_owned(),
+            tone: PageTone::Good,
+            verdict: String::new(),
+            lines: Vec::new(),
+            remarks: Vec::new(),
+            reset: String::new(),
+        };
+        panel.describe_services(vec![moved, stopped]);
+        let html = panel.render().unwrap();
+        let remarks = "<p>test/shop/web stops: no other node takes over. Add a node.</p>\
+                       <p>1 replica of shop/web moves to node-2.</p>";
+        assert!(
+            html.contains(remarks) && html.contains("but test/shop would not survive"),
+            "{html}"
+        );
+        assert_eq!(panel.tone, PageTone::Bad);
+    }
 }

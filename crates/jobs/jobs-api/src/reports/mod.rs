@@ -6,7 +6,9 @@
 mod allocation;
 mod crashes;
 pub(crate) mod events;
+pub(crate) mod forecasts;
 mod job;
+mod outage_causes;
 mod problems;
 pub(crate) mod usage;
 pub(crate) mod versions;

@@ -66,7 +66,7 @@ pub(super) fn failed_placements(state: &WorkState, job: &JobRecord) -> FailedPla
         .collect()
 }
 
-fn failure_of(metrics: &PlacementMetrics) -> FailedPlacement {
+pub(super) fn failure_of(metrics: &PlacementMetrics) -> FailedPlacement {
     let entry = |(reason, nodes): (&String, &u32)| (reason.clone(), u64::from(*nodes));
     FailedPlacement {
         nodes_evaluated: metrics.nodes_evaluated.into(),

@@ -32,6 +32,9 @@ const ROUTES: &str = r#"
     -ooo GET job/shop/scale
     -ooo GET revoada/rebalance/shop
     -ooo GET revoada/rebalance/shop/writers
+    -ooo GET revoada/survival
+    -ooo GET revoada/survival?job=shop
+    -ooo GET revoada/outage?node=node-1
     -ooo GET revoada/jobs
     -ooo GET revoada/job/shop
     -ooo GET revoada/events

@@ -1,6 +1,7 @@
 //! Tests of the API over the real scheduler, in memory.
 
 mod cluster;
+mod forecasts;
 mod host_paths;
 mod images;
 mod masks;

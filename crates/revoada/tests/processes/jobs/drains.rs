@@ -53,6 +53,8 @@ async fn one_of_three_voters_is_drained_restored_and_gets_its_replica_back() {
         drained.contains("db.g[0] cannot move: its data is on this node"),
         "{drained}"
     );
+    let stops = "db/g stops: no other node has the data of ephemeral disk";
+    assert!(drained.contains(stops) && !drained.contains("web/g"), "{drained}");
     until("the replica has moved", PATIENCE, async || {
         let nodes = nodes_of(&rig, "web", 3).await;
         (!nodes.contains(&home)).then_some(()).ok_or(format!("{nodes:?}"))

@@ -4,6 +4,8 @@ mod admission;
 mod bindings;
 mod choices;
 mod failures;
+mod forecast_properties;
+mod forecasts;
 mod moves;
 mod operators;
 mod promises;

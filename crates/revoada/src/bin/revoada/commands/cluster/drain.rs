@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
+use revoada::client::forecasts::ServiceOutage;
 use revoada_core::error::ErrorKind;
 use revoada_core::roles::NodeState;
 use revoada_core::text::{enumerated, shell_word};
@@ -12,6 +13,7 @@ use serde::Serialize;
 
 use super::role_request::{self, OfNode};
 use crate::commands::apps::job::drain::{self as allocations, StayingAllocation};
+use crate::commands::apps::job::survival;
 use crate::commands::apps::volume::evacuate;
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
@@ -58,6 +60,8 @@ struct DrainOutcome {
     keeps_vote: bool,
     /// The allocations that stop at the deadline, or did so.
     cannot_move: Vec<StayingAllocation>,
+    /// The services that lack replicas while the node is off; none without a forecast.
+    while_off: Option<Vec<ServiceOutage>>,
     moved_volumes: Vec<evacuate::MovedVolume>,
 }
 
@@ -84,7 +88,11 @@ pub async fn run(context: &CommandContext, arguments: &DrainArguments) -> Comman
     if arguments.move_volumes {
         moved_volumes = evacuate::move_volumes(context, node).await?;
     }
-    role_request::warn_of_volumes(context, node).await;
+    let while_off = Box::pin(survival::warn_of_drain(context, node)).await;
+    if while_off.is_none() {
+        // Kubernetes places its Pods itself, so only their volumes are known.
+        role_request::warn_of_volumes(context, node).await;
+    }
     if let Some(deadline) = deadline {
         allocations::set_deadline(context, node, *deadline).await?;
     }
@@ -102,6 +110,7 @@ pub async fn run(context: &CommandContext, arguments: &DrainArguments) -> Comman
         granted,
         keeps_vote,
         cannot_move,
+        while_off,
         moved_volumes,
     };
     context.out.value(&outcome, || text)?;

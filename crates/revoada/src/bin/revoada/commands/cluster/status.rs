@@ -2,7 +2,6 @@
 //! answers, also without a quorum.
 
 use revoada::client::Client;
-use revoada::client::job_reports::JobReport;
 use revoada_core::Role;
 use revoada_core::error::ErrorKind;
 use revoada_core::payloads::ProgramState;
@@ -15,6 +14,7 @@ use serde::Serialize;
 use super::declare::{self, NEXT_AFTER_REFUSAL};
 use crate::commands::apps::job::drain::mark_nomad_drains;
 use crate::commands::apps::job::reports::Applications;
+use crate::commands::apps::job::survival::JobWithSurvival;
 use crate::connect::{CommandContext, RespondingNode};
 use crate::failure::{CommandExit, CommandOutcome};
 use crate::node_client;
@@ -31,11 +31,12 @@ pub async fn run(context: &CommandContext) -> CommandOutcome {
         Err(error) => return Err(error),
     };
     mark_nomad_drains(context, &mut status).await;
-    let applications = Applications::read(&client, &status).await;
+    let mut applications = Applications::read(&client, &status).await;
+    applications.add_survival(&client).await;
     status.warnings.extend(applications.warnings());
     let printed = StatusWithApplications {
         status: &status,
-        applications: &applications.reports,
+        applications: applications.with_survival().collect(),
     };
     let device = context.out.device();
     context.out.value(&printed, || {
@@ -51,8 +52,8 @@ pub async fn run(context: &CommandContext) -> CommandOutcome {
 struct StatusWithApplications<'a> {
     #[serde(flatten)]
     status: &'a ClusterStatus,
-    #[serde(skip_serializing_if = "<[_]>::is_empty")]
-    applications: &'a [JobReport],
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    applications: Vec<JobWithSurvival<'a>>,
 }
 
 /// Asks the one node of the command for its own status, which only an untrusted node has.

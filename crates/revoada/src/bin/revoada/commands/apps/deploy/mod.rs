@@ -32,7 +32,7 @@ use super::job::lacking_inputs::RemovalAnswer;
 use super::job::rollout::{self, RolloutOutcome, RolloutWatch};
 use super::job::runners::WorkRunners;
 use super::job::volume_checks::{VolumeAnswers, VolumeChecks};
-use super::job::{compose_cluster, secret, submit};
+use super::job::{compose_cluster, secret, submit, survival};
 use super::relative::{self, RelativeAnswers, RelativeOptions};
 use crate::commands::access::permissions;
 use crate::commands::cluster::backup::large_paths::LargePaths;
@@ -54,10 +54,11 @@ Without -f, it finds the files as `docker compose` does: by COMPOSE_FILE, or in
 this folder and those above it. Services with `build:` are built on this machine
 and pushed to the cluster.
 
-It exits with 0 when every service is healthy. Otherwise it prints the reason
-and the last log lines, returns to the earlier version, and exits with 1. A
-service whose new version has run on a volume returns only if it has
-`failure_action: rollback`, because it may have migrated its data.")]
+It exits with 0 when every service is healthy, and says whether the application
+survives the loss of a node. Otherwise it prints the reason and the last log
+lines, returns to the earlier version, and exits with 1. A service whose new
+version has run on a volume returns only if it has `failure_action: rollback`,
+because it may have migrated its data.")]
 pub struct DeployArguments {
     /// Compose file, or - for stdin; several are merged in order
     #[arg(short = 'f', long = "file", value_name = "FILE")]
@@ -188,12 +189,14 @@ pub async fn run(context: &CommandContext, arguments: &DeployArguments) -> Comma
         if cluster.has_ingress {
             Box::pin(routes::add_addresses(context, &named, &mut services)).await;
         }
-        report["services"] = json!(services);
+        let survival = Box::pin(survival::of_deployed_job(context, &named)).await;
+        (report["services"], report["survival"]) = (json!(services), json!(survival));
         context.out.value(&report, || {
             let table = service_table(&services).render(context.out.device());
             format!(
-                "{table}{}\n",
-                printable(&format!("{}: version {version} is healthy", named.name))
+                "{table}{}\n{}",
+                printable(&format!("{}: version {version} is healthy", named.name)),
+                survival.as_ref().map(survival::text).unwrap_or_default(),
             )
         })?;
         return Ok(CommandExit::Done);

@@ -31,6 +31,7 @@ pub mod secret;
 mod session;
 mod status;
 pub mod submit;
+pub mod survival;
 pub mod tasks;
 pub mod untrusted;
 pub mod volume_checks;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use revoada::client::Client;
+use revoada::client::forecasts::SurvivalReport;
 use revoada::client::job_reports::{
     AllocationReport, JobProblem, JobReport, ResourceUsage, StateSeverity, UsageReport,
 };
@@ -14,6 +15,7 @@ use revoada_store::admin::{ClusterStatus, QuorumState};
 use serde::de::DeserializeOwned;
 
 use super::api::{self, NamedJob};
+use super::survival::{self, JobWithSurvival};
 use crate::connect::CommandContext;
 use crate::failure::CliError;
 use crate::output::{TableCell, TextStyle, TextTable, printable};
@@ -40,6 +42,10 @@ pub struct Applications {
     pub reports: Vec<JobReport>,
     /// The reason why they are not known.
     failure: Option<String>,
+    /// Their forecasts, once they were read.
+    survival: Vec<SurvivalReport>,
+    /// The reason why those are not known.
+    survival_failure: Option<String>,
 }
 
 impl Applications {
@@ -54,7 +60,30 @@ impl Applications {
             Err(error) => (Vec::new(), Some(error.failure.message)),
         };
         reports.sort_by_key(|report| report.problems.is_empty());
-        Self { reports, failure }
+        Self {
+            reports,
+            failure,
+            ..Self::default()
+        }
+    }
+
+    /// Reads what the death of each node would do to them.
+    pub async fn add_survival(&mut self, client: &Client) {
+        if !self.reports.is_empty() {
+            match read_aside(client, NomadRequest::get(&["revoada", "survival"])).await {
+                Ok(survival) => self.survival = survival,
+                Err(error) => self.survival_failure = Some(error.failure.message),
+            }
+        }
+    }
+
+    /// Returns each of them with its forecast.
+    pub fn with_survival(&self) -> impl Iterator<Item = JobWithSurvival<'_>> {
+        self.reports.iter().map(|report| {
+            let mut all = self.survival.iter();
+            let survival = all.find(|one| one.name == report.name && one.namespace == report.namespace);
+            JobWithSurvival { report, survival }
+        })
     }
 
     /// Returns a warning for each of their first problems.
@@ -81,16 +110,18 @@ impl Applications {
             .collect()
     }
 
-    /// Returns the table of the first ones, and the command that tells more; none if there are no applications.
+    /// Returns the table of the first ones, and the lines below it; none if there are no applications.
     pub fn table(&self) -> Option<(TextTable, String)> {
         let first = self.reports.first()?;
-        let mut table = TextTable::new(&["APPLICATION", "STATE", "HEALTHY", "ADDRESS"]);
-        for report in self.reports.iter().take(SHOWN_MAX) {
+        let mut table = TextTable::new(&["APPLICATION", "STATE", "HEALTHY", "ADDRESS", "SURVIVES"]);
+        for JobWithSurvival { report, survival } in self.with_survival().take(SHOWN_MAX) {
+            let verdict = survival.map(|survival| survival.verdict).unwrap_or_default();
             table.row([
                 report.qualified_name().into(),
                 state_cell(report.state.name(), report.state.severity()),
                 format!("{}/{}", report.healthy(), report.desired()).into(),
                 report.addresses().first().copied().unwrap_or("-").into(),
+                state_cell(survival::word(verdict), verdict.severity()),
             ]);
         }
         let mut hints = String::new();
@@ -103,6 +134,10 @@ impl Applications {
         if !first.problems.is_empty() {
             let job = NamedJob::new(&first.name, Some(&first.namespace)).as_arguments();
             hints += &(printable(&format!("`revoada job status {job}` shows the details")) + "\n");
+        }
+        hints += &survival::list_text(self.survival.iter());
+        if let Some(reason) = &self.survival_failure {
+            hints += &format!("there is no forecast for the loss of a node: {}\n", printable(reason));
         }
         Some((table, hints))
     }

@@ -9,6 +9,7 @@ use revoada_scheduler::KEPT_FILES_EVENT;
 use super::api::{NamedJob, if_found, short_id};
 use super::documents;
 use super::reports::{self, deployment_text, problem_text, state_cell, usage_cells, words_cell};
+use super::survival::{self, JobWithSurvival};
 use crate::connect::CommandContext;
 use crate::failure::{CommandExit, CommandOutcome};
 use crate::output::{OutputDevice, TextStyle, TextTable, note, paint, printable};
@@ -28,7 +29,15 @@ pub async fn run(context: &CommandContext, named: &NamedJob) -> CommandOutcome {
     let mut report = found.ok_or_else(|| named.missing())?;
     let reports = std::slice::from_mut(&mut report);
     reports::add_usage(context, reports, &named.namespace, Some(&named.name)).await;
-    context.out.value(&report, || render(&report, context.out.device()))?;
+    let survival = match report.is_application() {
+        true => survival::of_job(context, named).await,
+        false => None,
+    };
+    let printed = JobWithSurvival {
+        report: &report,
+        survival: survival.as_ref(),
+    };
+    context.out.value(&printed, || render(&printed, context.out.device()))?;
     if report.state == JobState::Scheduled && !context.out.is_json() {
         note(documents::LAUNCHES);
         let job = named.read(context).await?;
@@ -39,13 +48,15 @@ pub async fn run(context: &CommandContext, named: &NamedJob) -> CommandOutcome {
     Ok(CommandExit::Done)
 }
 
-fn render(status: &JobReport, device: OutputDevice) -> String {
+fn render(job: &JobWithSurvival<'_>, device: OutputDevice) -> String {
+    let status = job.report;
     let problems = status.problems.iter();
     let problems = problems.map(|problem| paint(&printable(&problem_text(problem)), TextStyle::Bad, device) + "\n");
     let mut parts = vec![heading(status), problems.collect(), groups_table(status).render(device)];
     if !status.allocations.is_empty() {
         parts.push(allocations_table(status).render(device));
     }
+    parts.extend(job.survival.map(survival::text));
     parts.push(kept_files(status));
     let mut failing = failing_tasks(status, device);
     if !failing.is_empty() {
@@ -216,15 +227,19 @@ ID        REPLICA  NODE    VERSION  STATUS     RESTARTS  CPU    MEMORY
 0123abc0  web[0]   node-1  3        running    1         12.5%  50.0 MiB
 0123abc1  web[1]   node-1  3        unhealthy  1         12.5%  50.0 MiB
 
+shop survives the loss of any one node
+
 task web of web[1] on node-1:
 TIME                  EVENT         MESSAGE
 2027-01-01T10:00:00Z  Check Failed  The health check fails
 
 `revoada logs job/shop` prints the output of the tasks
 ";
-        assert_eq!(
-            render(&serde_json::from_value(report).unwrap(), OutputDevice::PLAIN),
-            expected
-        );
+        let survival = json!({"name": "shop", "namespace": "default", "verdict": "survives"});
+        let job = JobWithSurvival {
+            report: &serde_json::from_value(report).unwrap(),
+            survival: Some(&serde_json::from_value(survival).unwrap()),
+        };
+        assert_eq!(render(&job, OutputDevice::PLAIN), expected);
     }
 }
