@@ -33,6 +33,7 @@ mod pull_failure;
 pub(crate) mod pulled_images;
 mod pulls;
 pub(crate) mod root_access;
+mod shares;
 mod sources;
 mod standby_images;
 mod subpaths;
@@ -356,6 +357,7 @@ impl ContainerDrivers {
             &engine, task, &volumes, &mirrored, &mut flags, progress,
         ))
         .await?;
+        let shares = Box::pin(shares::TaskShares::prepare(&engine, task, &mut flags)).await?;
         let copies = bind_copies::BindCopies::parse(task).map_err(invalid)?;
         Box::pin(copies.write(task)).await?;
         let MountedCopies { places, roots, names } = match &resources.volumes {
@@ -386,6 +388,7 @@ impl ContainerDrivers {
         let name = identity::container_name(&task.of, &task.spec.name);
         let ports = arguments::own_ports(task).map_err(invalid)?;
         let created = Box::pin(create(&engine, &command, &name, &ports, "create container")).await;
+        let created = Box::pin(shares.confirm(&engine, created)).await;
         drop(tokio::fs::remove_file(task_files(task).join(ENV_FILE)).await);
         let id = created?;
         if let Some(provider) = &resources.volumes {

@@ -11,6 +11,7 @@ mod build;
 mod command;
 mod container;
 mod copies;
+mod driver_options;
 mod env_file;
 mod extension;
 mod fields;

@@ -1,4 +1,5 @@
-//! Masks the parts of a Compose job in which people put passwords: its environment, commands, files and some labels.
+//! Masks the parts of a Compose job in which people put passwords: its environment, commands, files, some labels,
+//! and the options of network shares.
 //!
 //! A Compose file has no open and no secret place for these, so all their values are masked. Rejected: masking what looks
 //! secret, which misses `--requirepass WORD` and every file.
@@ -6,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use revoada_core::versions::MASKED;
-use revoada_scheduler::{BackupMethod, JobDocument, MetaEntry, MetaFields as _, TaskFields};
+use revoada_scheduler::{BackupMethod, JobDocument, MetaEntry, MetaFields as _, SHARE_OPTIONS, TaskFields};
 use serde_json::Value;
 
 use crate::readable_diff::{is_secret_name, without_passwords};
@@ -105,6 +106,9 @@ fn visit_task(task: &mut Value, place: &str, visit: &mut ValueVisitor<'_>) {
         for mount in blocks(config, "mount") {
             let place = format!("{place}.{}", text_of(mount, "target"));
             visit_files(mount, &place, visit);
+            for options in blocks(mount, SHARE_OPTIONS) {
+                visit_fields(options, &["o"], &place, visit);
+            }
         }
     }
     for service in blocks(task, "Services") {

@@ -5,7 +5,7 @@
 use revoada_core::go_syntax::format_duration_ns;
 use revoada_core::resource::ResourceRef;
 use revoada_core::versions::{ContentDifferences, MASKED};
-use revoada_scheduler::RecordedImage;
+use revoada_scheduler::{RecordedImage, SHARE_OPTIONS};
 use serde_json::{Map, Value};
 
 /// The fields of a job that the cluster sets, and those that its groups repeat.
@@ -49,7 +49,8 @@ pub fn job_differences(from: &Value, to: &Value) -> ContentDifferences {
     for (field, skipped) in all.fields.iter_mut().zip(skipped) {
         // Nobody reads an encoded file, and the passwords in it would escape the masks.
         let is_file = field.path.ends_with(".base64");
-        let is_secret = is_file || field.path.split(['.', '[']).skip(skipped).any(is_secret_name);
+        let is_of_share = field.path.contains(SHARE_OPTIONS) && field.path.ends_with(".o");
+        let is_secret = is_file || is_of_share || field.path.split(['.', '[']).skip(skipped).any(is_secret_name);
         for value in [&mut field.from, &mut field.to].into_iter().flatten() {
             match &*value {
                 _ if is_secret => *value = MASKED.into(),

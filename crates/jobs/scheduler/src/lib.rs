@@ -78,6 +78,7 @@ pub use volumes::job_copies::{CopiedVolume, JobCopy};
 pub use volumes::path_survey::{HostPathAnswers, HostPathState, HostPathStates};
 pub use volumes::records::*;
 pub use volumes::relative::*;
+pub use volumes::shares::{SHARE_MOUNT, SHARE_OPTIONS, SHARE_TYPES, shares_with_targets};
 pub use volumes::system_paths::{TIME_ZONE_FOLDER, is_system_path, is_time_zone_path};
 pub use volumes::transfer_records::*;
 pub use volumes::transfers::is_plain_volume_name;

@@ -1,5 +1,6 @@
-//! The protections of containers that an agent of 0.8.0 would ignore.
+//! The protections of containers that an agent of 0.8.0 would ignore, and the mounts that it would refuse.
 
+use crate::volumes::shares::share_mounts;
 use crate::{JobSpec, TaskSpec, WorkRefused, WorkState};
 
 impl JobSpec {
@@ -10,6 +11,7 @@ impl JobSpec {
                 (task.meta.is_non_root, "runAsNonRoot without runAsUser"),
                 (task.meta.never_pulls, "a policy that forbids pulls"),
                 (!task.meta.memory_volumes.is_empty(), "an emptyDir in memory"),
+                (share_mounts(&task.config).next().is_some(), "a volume on NFS or CIFS"),
             ];
             all.into_iter().find_map(|(is_set, name)| is_set.then_some(name))
         };

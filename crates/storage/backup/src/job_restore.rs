@@ -101,7 +101,8 @@ impl BackupNode {
         }
         for data in state.host_data() {
             if holds_host_data(Some(job.key), &data) && data.place != HostData::STICKY_DISK {
-                let warning = format!("{} is no volume, and stays as it is", data.place);
+                let kind = if data.is_share { "a network share" } else { "no volume" };
+                let warning = format!("{} is {kind}, and stays as it is", data.place);
                 chosen.plan.warnings.push(warning);
             }
         }

@@ -135,6 +135,7 @@ fn describe_host_data(data: &HostData) -> String {
         ..
     } = data;
     let what = match place.as_str() {
+        name if data.is_share => format!("the network share {name}"),
         HostData::STICKY_DISK => "the sticky disk".to_owned(),
         path if path.starts_with(['/', '$']) => format!("the host path {path}"),
         name => format!("the host volume {name}"),

@@ -11,12 +11,13 @@ use std::io;
 use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::path::{Component, Path, PathBuf};
 
-use revoada_scheduler::{TIME_ZONE_FOLDER, TaskSpec, is_volume_name, keeps_image_volumes};
+use revoada_scheduler::{SHARE_MOUNT, TIME_ZONE_FOLDER, TaskSpec, is_volume_name, keeps_image_volumes};
 use rustix::fs::{FileType, Mode, OFlags};
 use rustix::mount::{MountFlags, UnmountFlags};
 
 use super::arguments::{EngineFlags, submitted};
 use super::options::ContainerOptions;
+use super::shares::ShareMount;
 use super::subpaths::{self, OpenedSubpath};
 use super::volume_files::VolumeContent;
 use crate::driver::{NetworkFile, WantedVolume};
@@ -44,6 +45,8 @@ enum MountSource {
     Volume(Option<String>),
     /// Memory.
     Memory,
+    /// A network share, whose flag [`TaskShares`](super::shares::TaskShares) adds.
+    Share,
 }
 
 /// A mount, as the job asks for it.
@@ -116,6 +119,7 @@ impl ContainerMount {
         let source = match (block.text("type")?.as_deref(), block.text("source")?) {
             (None | Some("volume"), name) => MountSource::Volume(name),
             (Some("tmpfs"), _) => MountSource::Memory,
+            (Some(SHARE_MOUNT), _) => ShareMount::parse(block).map(|_| MountSource::Share)?,
             (Some("bind"), Some(path)) => bind_source(&path),
             _ => {
                 return Err(format!(
@@ -128,6 +132,7 @@ impl ContainerMount {
             MountSource::Machine(_) | MountSource::Relative(_) => "bind_options",
             MountSource::Volume(_) => "volume_options",
             MountSource::Memory => "tmpfs_options",
+            MountSource::Share => return Ok(mount),
         };
         if let Some(options) = block.block(name)? {
             mount.read_options(options)?;
@@ -137,7 +142,7 @@ impl ContainerMount {
 
     fn read_options(&mut self, options: ContainerOptions<'_>) -> Result<(), String> {
         match self.source {
-            MountSource::Relative(_) => {}
+            MountSource::Relative(_) | MountSource::Share => {}
             MountSource::Machine(_) => {
                 self.creates = options.flag("create_host_path")?;
                 self.beneath = options.text("beneath")?.map(PathBuf::from);
@@ -453,6 +458,7 @@ pub(super) fn add_flags(
         }
         let source = match &mount.source {
             MountSource::Volume(_) if mount.content.has_subpath() => continue,
+            MountSource::Share => continue,
             MountSource::Machine(path) if let Some(root) = &mount.beneath => {
                 let resolved = resolve_beneath(task, path, root, mount.creates, &index.to_string());
                 resolved.map_err(|error| format!("cannot mount the host path {path:?}: {error}"))?

@@ -8,6 +8,7 @@ mod leftovers;
 mod pulls;
 mod real;
 mod records;
+mod shares;
 mod turns;
 
 use std::net::Ipv4Addr;

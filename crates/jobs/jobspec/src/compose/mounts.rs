@@ -12,6 +12,7 @@ use revoada_scheduler::{COPY_SOURCE, DEPLOYED_OPTION, StringMap};
 use serde_json::{Value, json};
 
 use super::copies::{BindCopy, ShippedEntry, literal_template, template};
+use super::driver_options::VolumeDevice;
 use super::fields::{ComposeField, ComposeSection};
 use super::files::{ComposeEntry, read_file, warn_of_project_path};
 use super::folders::{FolderVolume, RelativeFolders, volume_of_path};
@@ -21,7 +22,7 @@ use super::modes::mode;
 use super::project::group_name;
 use super::relative::{FolderFiles, RelativeFile, RelativeMounts};
 use super::secrets::{external_item, secret_template};
-use super::volumes::volume_name;
+use super::volumes::{volume_device, volume_name};
 use super::{ComposeInput, literal};
 
 /// Files that only keep an empty folder in a repository.
@@ -51,7 +52,9 @@ pub struct ProjectStorage<'a> {
     variables: &'a StringMap,
     /// The name of each declared volume.
     volumes: BTreeMap<&'a str, String>,
-    /// Those of them that are mirrored.
+    /// Those of them that have `driver_opts`.
+    devices: BTreeMap<&'a str, VolumeDevice<'a>>,
+    /// Those that are mirrored.
     mirrors: ProjectMirrors,
     folders: RelativeFolders<'a>,
     configs: ComposeField<'a>,
@@ -71,10 +74,13 @@ impl<'a> ProjectStorage<'a> {
         written_folders: WrittenFolders,
         top: &ComposeSection<'a>,
     ) -> Self {
-        let (mut volumes, mut mirrors) = (BTreeMap::new(), ProjectMirrors::default());
+        let (mut volumes, mut devices, mut mirrors) = (BTreeMap::new(), BTreeMap::new(), ProjectMirrors::default());
         for (key, field) in top.get("volumes").entries() {
             let name = volume_name(project, key, &field.section());
-            mirrors.read(&name, &field.child("x-revoada"));
+            match volume_device(&field) {
+                Some(device) => drop(devices.insert(key, device)),
+                None => mirrors.read(&name, &field.child("x-revoada")),
+            }
             volumes.insert(key, name);
         }
         Self {
@@ -82,6 +88,7 @@ impl<'a> ProjectStorage<'a> {
             project,
             variables,
             volumes,
+            devices,
             mirrors,
             folders: RelativeFolders::new(project, input.cluster),
             configs: top.get("configs"),
@@ -434,6 +441,9 @@ impl ServiceMounts {
         }
         match entry.kind {
             "tmpfs" => self.mounts.push(tmpfs_mount(entry)),
+            "volume" if let Some(&device) = storage.devices.get(source) => {
+                self.mounts.push(device_mount(storage, item, entry, device)?);
+            }
             "volume" => {
                 let name = match source {
                     // Each replica has its own, and keeps it over updates.
@@ -693,6 +703,35 @@ fn existing_node_bind(
         }
     }
     Ok(mount)
+}
+
+/// Returns the `mount` block for a volume with `driver_opts`. As with Docker, the folder of a bind is never created.
+fn device_mount(
+    storage: &ProjectStorage<'_>,
+    item: &ComposeField<'_>,
+    entry: &MountEntry<'_>,
+    device: VolumeDevice<'_>,
+) -> Result<Value, String> {
+    let (name, read_only) = (&storage.volumes[entry.source], entry.read_only || device.is_read_only());
+    if storage.input.cluster.volumes.contains(name) {
+        item.warn(format!(
+            "has driver_opts, so it does not have the files of the cluster's volume {name}; `revoada volume export` reads \
+             those, and they stay until you delete them"
+        ));
+    }
+    if device.share_type.is_some() {
+        return Ok(device.share_mount(name, entry.target, read_only, entry.no_copy));
+    }
+    let remedy = "mount a relative path instead to send its files with the job";
+    warn_of_project_path(storage.input.files, item, device.device, remedy);
+    let bind = MountEntry {
+        source: device.device,
+        target: entry.target,
+        read_only,
+        options: device.propagation().into_iter().collect(),
+        ..MountEntry::default()
+    };
+    existing_node_bind(storage, item, &bind)
 }
 
 /// Returns `SOURCE:TARGET[:OPTIONS]` for a path of the node, which is created if it is missing.

@@ -1,3 +1,4 @@
+mod driver_options;
 mod encodings;
 mod extension;
 mod loading;

@@ -3,6 +3,7 @@
 use serde_json::Value;
 
 use super::ComposeModel;
+use super::driver_options::VolumeDevice;
 use super::extension::EXTENSION;
 use super::fields::{ComposeField, ComposeReport, ComposeSection};
 use crate::admission::items;
@@ -20,7 +21,7 @@ impl DeclaredVolume {
     fn read(project: &str, key: &str, volume: &ComposeSection<'_>) -> Self {
         volume.get(EXTENSION);
         volume.ignore("labels", "");
-        volume.refuse("driver_opts", ": mount it on the nodes, and use its absolute path");
+        volume.get("driver_opts");
         if !matches!(volume.get("driver").text(), None | Some("local")) {
             volume.refuse("driver", ": use the driver local");
         }
@@ -41,6 +42,19 @@ impl DeclaredVolume {
 /// Reads the volume with this key, and returns its name in the cluster.
 pub(super) fn volume_name(project: &str, key: &str, volume: &ComposeSection<'_>) -> String {
     DeclaredVolume::read(project, key, volume).name
+}
+
+/// Reads the `driver_opts` of a volume, and refuses the keys that contradict them.
+pub(super) fn volume_device<'a>(volume: &ComposeField<'a>) -> Option<VolumeDevice<'a>> {
+    let device = VolumeDevice::read(&volume.child("driver_opts"))?;
+    let (own, external) = (volume.child(EXTENSION), volume.child("external"));
+    if own.is_set() {
+        own.refuse("has no effect: a volume with driver_opts is never mirrored");
+    }
+    if external.value.is_object() || external.flag() == Some(true) {
+        external.refuse("cannot be set beside driver_opts");
+    }
+    Some(device)
 }
 
 /// Returns the sources in the `volumes` of all services of a file, whatever their profiles are.

@@ -22,7 +22,7 @@ pub enum SingleInstances {
     /// None of them.
     #[default]
     None,
-    /// Those that are the only writer of a path that their node declares as shared.
+    /// Those that are the only writer of a network share, or of a path that their node declares as shared.
     PathWriters,
     /// All: the job runs a StatefulSet, or a CronJob with `Forbid`.
     All,
@@ -32,11 +32,12 @@ impl SingleInstances {
     /// Returns the rule for a new version of a job.
     pub(crate) fn of(job: &JobSpec, resource: Option<&JobResource>) -> Self {
         let may_overlap = job.is_parameterized() || job.periodic.as_ref().is_some_and(|one| !one.prohibit_overlap);
+        let is_only_writer = |group: &TaskGroup| has_own_share(job, group) || !own_paths(job, group, 0).is_empty();
         if may_overlap {
             Self::None
         } else if resource.is_some_and(|resource| matches!(&*resource.kind, "StatefulSet" | "CronJob")) {
             Self::All
-        } else if job.task_groups.iter().any(|group| !own_paths(job, group, 0).is_empty()) {
+        } else if job.task_groups.iter().any(is_only_writer) {
             Self::PathWriters
         } else {
             Self::None
@@ -46,6 +47,10 @@ impl SingleInstances {
     pub(crate) fn is_none(&self) -> bool {
         *self == Self::None
     }
+}
+
+fn has_own_share(job: &JobSpec, group: &TaskGroup) -> bool {
+    !job.is_per_node(&group.name) && group.is_only_writer_of_share()
 }
 
 /// Returns the host paths and host volumes that an instance writes, and no other instance of its group does.
@@ -66,7 +71,7 @@ impl JobVersion {
             SingleInstances::None => false,
             SingleInstances::PathWriters => {
                 let paths = own_paths(&self.job, group, index);
-                paths.iter().any(|path| shared_volume(node, path).is_some())
+                has_own_share(&self.job, group) || paths.iter().any(|path| shared_volume(node, path).is_some())
             }
             SingleInstances::All => true,
         }

@@ -103,6 +103,7 @@ impl WorkState {
         };
         let mut recorded = self.volumes_in(&key.namespace);
         let has_data = volumes_of(group, 0).iter().any(is_data)
+            || !group.written_shares().is_empty()
             || recorded.any(|one| mounts.uses(one) && !untouched.contains(&one.key.name));
         let mut earlier = target.job.task_groups.iter();
         let had_it = earlier.any(|old| old.name == group.name || shares_data(old, group));

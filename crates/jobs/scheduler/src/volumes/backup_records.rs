@@ -112,7 +112,7 @@ pub struct WrittenHostPath {
     pub has_remote_writers: bool,
 }
 
-/// Data of a group that is on its node's disk but in no volume.
+/// Data of a group that is in no volume of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HostData {
     /// The job's namespace.
@@ -121,10 +121,12 @@ pub struct HostData {
     pub job: String,
     /// The group.
     pub group: String,
-    /// A path of the node, the name of a host volume, or `ephemeral disk`.
+    /// A path of the node, the name of a host volume or a network share, or `ephemeral disk`.
     pub place: String,
-    /// It has opted out of backups, as a sticky disk always has.
+    /// It has opted out of backups, as a sticky disk and a network share always have.
     pub is_left_out: bool,
+    /// It is a network share.
+    pub is_share: bool,
 }
 
 impl HostData {

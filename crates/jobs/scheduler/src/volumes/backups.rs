@@ -44,11 +44,14 @@ impl WorkState {
                     .unwrap_or_default();
                 let places = volumes_of(group, 0).into_iter();
                 let places = places.filter(|place| !place.starts_with(NAMED_VOLUME));
-                found.extend(places.map(|place| HostData {
+                let shares = group.written_shares().into_iter().map(|name| (name.to_owned(), true));
+                let places = places.map(|place| (place, false)).chain(shares);
+                found.extend(places.map(|(place, is_share)| HostData {
                     namespace: job.namespace.clone(),
                     job: job.id.clone(),
                     group: group.name.clone(),
-                    is_left_out: place == HostData::STICKY_DISK || !backed_up.contains(&place),
+                    is_left_out: is_share || place == HostData::STICKY_DISK || !backed_up.contains(&place),
+                    is_share,
                     place,
                 }));
             }

@@ -56,7 +56,7 @@ impl TaskGroup {
             .intersection(&second)
             .filter_map(|one| one.strip_prefix(NAMED_VOLUME));
         let written = named.filter(|name| crate::mirrors::writes_to(self, name));
-        written.map(str::to_owned).collect()
+        written.chain(self.written_shares()).map(str::to_owned).collect()
     }
 }
 

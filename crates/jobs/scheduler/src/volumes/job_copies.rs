@@ -122,6 +122,11 @@ impl CopyTranslation<'_> {
                 "{service:?} writes to the host path {}, and its copy would write there too; put that data into a volume",
                 enumerated(&paths)
             ))
+        } else if let Some(share) = group.written_shares().first() {
+            Some(format!(
+                "{service:?} writes to the network share {share}, and its copy would write there too; put that data into a \
+                 volume without driver_opts"
+            ))
         } else if let Some(entry) = entries.iter().find(has_variable) {
             Some(format!(
                 "only its node knows the name of the volume {:?} of {service:?}; write that name without variables",

@@ -19,6 +19,7 @@ pub(crate) mod records;
 pub(crate) mod relative;
 pub(crate) mod replaced;
 pub(crate) mod reports;
+pub(crate) mod shares;
 pub(crate) mod system_paths;
 pub(crate) mod transfer_records;
 pub(crate) mod transfers;

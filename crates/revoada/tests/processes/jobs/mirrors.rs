@@ -42,7 +42,7 @@ volumes:
 /// Runs the calling test again in a mount namespace of its own, which takes all mounts with it when it ends.
 ///
 /// Returns true in that second process.
-fn has_own_mounts() -> bool {
+pub(super) fn has_own_mounts() -> bool {
     if std::env::var_os(HAS_OWN_MOUNTS).is_some() {
         return true;
     }

@@ -19,6 +19,7 @@ mod pods;
 mod protections;
 mod relative_mounts;
 pub mod rig;
+mod shares;
 mod stale;
 mod switches;
 mod switching;

@@ -130,7 +130,8 @@ fn changed_groups_with_volumes<'a>(current: &'a Value, target: &Value) -> Vec<&'
     }
     let has_volume = |group: &&Value| {
         let mut mounts = items(&group["Tasks"]).flat_map(|task| items(&task["Config"]["mount"]));
-        group["Volumes"].as_object().is_some_and(|all| !all.is_empty()) || mounts.any(|mount| mount["type"] == "volume")
+        group["Volumes"].as_object().is_some_and(|all| !all.is_empty())
+            || mounts.any(|mount| mount["type"] == "volume" || mount["type"] == revoada_scheduler::SHARE_MOUNT)
     };
     let changes = |group: &&Value| {
         items(&target["TaskGroups"]).any(|old| old["Name"] == group["Name"] && old["Tasks"] != group["Tasks"])

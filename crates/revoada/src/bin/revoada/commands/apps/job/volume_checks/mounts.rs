@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use revoada_scheduler::host_paths_with_targets;
+use revoada_scheduler::{host_paths_with_targets, shares_with_targets};
 use serde_json::Value;
 
 /// The part of a volume's name that gives each replica its own.
@@ -20,12 +20,13 @@ pub struct VolumeMount {
     pub target: PathBuf,
 }
 
-/// A path of the node in which a task keeps data.
+/// A path of the node or a network share in which a task keeps data.
 #[derive(Debug)]
 pub struct HostMount {
     pub group: String,
     pub task: String,
-    pub source: String,
+    /// Such as `the host path /srv/db`.
+    pub described: String,
     pub target: PathBuf,
 }
 
@@ -35,11 +36,17 @@ impl HostMount {
         let mut all = Vec::new();
         for group in items(&job["TaskGroups"]) {
             for task in items(&group["Tasks"]) {
-                let paths = task["Config"].as_object().map(host_paths_with_targets);
-                all.extend(paths.into_iter().flatten().map(|(source, target)| Self {
+                let Some(config) = task["Config"].as_object() else {
+                    continue;
+                };
+                let paths = host_paths_with_targets(config).into_iter();
+                let paths = paths.map(|(path, target)| (format!("the host path {path}"), target));
+                let shares =
+                    shares_with_targets(config).map(|(name, target)| (format!("the network share {name}"), target));
+                all.extend(paths.chain(shares).map(|(described, target)| Self {
                     group: text(&group["Name"]).to_owned(),
                     task: text(&task["Name"]).to_owned(),
-                    source,
+                    described,
                     target: target.into(),
                 }));
             }

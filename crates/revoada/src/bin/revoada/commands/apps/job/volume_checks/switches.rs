@@ -27,7 +27,7 @@ pub fn describe(
         let paths = stored.host_paths.iter();
         let covered =
             paths.filter(|old| old.group == mount.group && old.task == mount.task && old.target == mount.target);
-        held.extend(covered.map(|old| format!("the host path {}", old.source)));
+        held.extend(covered.map(|old| old.described.clone()));
         if !held.is_empty()
             && let Some(new) = mount.volumes().find(|name| !stored.has(name))
         {
