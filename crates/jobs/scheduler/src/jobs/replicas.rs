@@ -327,7 +327,10 @@ impl JobPass<'_> {
         let instances = replicas.instances.range(..u128::from(group.count));
         let moving =
             instances.filter(|(index, one)| !replicas.pinned.contains(&(**index as u32)) && self.is_moving(one));
-        let at_a_time = group.migrate.as_ref().map_or(1, |migrate| migrate.max_parallel.max(1));
+        let at_a_time = match self.state.replicas_share_mirror(&self.version.job, group) {
+            true => u32::MAX,
+            false => group.migrate.as_ref().map_or(1, |migrate| migrate.max_parallel.max(1)),
+        };
         for allocation in leaving.iter().take((at_a_time as usize).saturating_sub(moving.count())) {
             if !self.may_write() {
                 return;

@@ -60,14 +60,6 @@ fn refusals_with(job: &JobSpec, group: &TaskGroup, mirrored: &BTreeSet<&str>) ->
             "{service:?} runs on every node, so it cannot use the mirrored volume {first:?}, which is mounted on one"
         )];
     }
-    let shared = mirrored.iter().filter(|name| !name.contains(ALLOCATION_INDEX));
-    for name in shared.filter(|name| group.count > 1 && writes_to(group, name)) {
-        refusals.push(format!(
-            "{service:?} has {} replicas that would write to the mirrored volume {name:?}, which has one writer; run one \
-             replica, or mount the volume read-only",
-            group.count
-        ));
-    }
     let patterns = data_patterns(group);
     let named = patterns.iter().filter_map(|entry| entry.strip_prefix(NAMED_VOLUME));
     for name in named.filter(|name| !mirrored.contains(name)) {

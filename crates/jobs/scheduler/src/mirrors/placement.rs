@@ -87,6 +87,14 @@ impl WorkState {
         Some(pin)
     }
 
+    /// Returns true if a group has several replicas with a mirrored volume in common. None can change its node without the others.
+    pub(crate) fn replicas_share_mirror(&self, job: &JobSpec, group: &TaskGroup) -> bool {
+        group.count > 1 && {
+            let (first, second) = (self.mirrors_of(job, group, 0), self.mirrors_of(job, group, 1));
+            first.keys().any(|name| second.contains_key(name))
+        }
+    }
+
     fn nodes_of_mirror(&self, mirror: &MirroredVolume, leaving: Option<WorkId>) -> AllowedNodes {
         let (name, mut nodes) = (&mirror.volume.name, mirror.possible_writers());
         nodes.retain(|node| self.member_node(*node).is_some_and(|node| unfit_reason(node).is_none()));

@@ -133,7 +133,8 @@ impl WorkState {
         }
         // A ranking draws from the state's random numbers.
         let mut trial = self.clone();
-        for group in version.job.task_groups.iter().filter(|group| group.count > 1) {
+        let groups = version.job.task_groups.iter();
+        for group in groups.filter(|group| group.count > 1 && !self.replicas_share_mirror(&version.job, group)) {
             let live = by_group.remove(group.name.as_str()).unwrap_or_default();
             let instance = |index: u32| format!("{}[{index}]", group.name);
             let crowded = trial.crowded_replica(version, &group.name, &live);

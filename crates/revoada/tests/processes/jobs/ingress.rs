@@ -159,7 +159,7 @@ async fn a_trial_cluster_serves_https_labels_and_ports_until_the_ingress_is_disa
 /// Every request takes half a second, and a replica dies at its signal. So a stop that comes too early fails requests.
 ///
 /// The server's listen queue has nine places. With SYN cookies, its kernel would reset some POSTs of a burst by itself.
-fn slow_service(version: u32) -> String {
+pub(super) fn slow_service(version: u32) -> String {
     let script = r#"printf '#!/bin/sh\nread -n 4 body; sleep 0.5; echo Content-Length: 4; echo; echo -n $$body'"#;
     format!(
         r#"
@@ -197,7 +197,7 @@ fn post(connection: &mut BufReader<TcpStream>) -> io::Result<bool> {
 }
 
 /// Clients that send POSTs on connections which they keep open.
-struct PostingClients {
+pub(super) struct PostingClients {
     should_stop: Arc<AtomicBool>,
     /// Each returns its number of successes, and its failures.
     threads: Vec<JoinHandle<(u64, Vec<String>)>>,
@@ -205,7 +205,7 @@ struct PostingClients {
 
 impl PostingClients {
     /// Starts them on the first host. They share themselves among the ingresses of `targets`.
-    fn start(hosts: &Hosts, count: usize, targets: &[usize]) -> Self {
+    pub(super) fn start(hosts: &Hosts, count: usize, targets: &[usize]) -> Self {
         let should_stop = Arc::new(AtomicBool::new(false));
         let spawn = |target: &usize| {
             let network = hosts.network(0);
@@ -234,7 +234,7 @@ impl PostingClients {
     }
 
     /// Stops them, and asserts that no request has failed.
-    fn finish(mut self, during: &str) {
+    pub(super) fn finish(mut self, during: &str) {
         self.should_stop.store(true, Ordering::Relaxed);
         let results = self.threads.drain(..).map(|thread| thread.join().unwrap());
         let (successes, failures): (Vec<u64>, Vec<Vec<String>>) = results.unzip();
@@ -250,7 +250,7 @@ impl Drop for PostingClients {
     }
 }
 
-async fn until_served(rig: &JobsRig) {
+pub(super) async fn until_served(rig: &JobsRig) {
     until(
         "all nodes serve, and both replicas are ready",
         3 * PATIENCE,

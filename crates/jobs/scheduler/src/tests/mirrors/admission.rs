@@ -12,7 +12,6 @@ fn a_job_that_could_not_fail_over_is_refused_with_the_remedy() {
         trusted: false,
         fingerprint: capable(4),
     });
-    let with = |changes: Value| merged(database(), &changes);
     let mut with_path = database();
     with_path["Tasks"][0]["Config"]["volumes"] = json!(["/srv/db:/srv"]);
     for (group, reason) in [
@@ -29,21 +28,11 @@ fn a_job_that_could_not_fail_over_is_refused_with_the_remedy() {
             "the volume \"cache\", which is not mirrored",
         ),
         (with_path, "also writes to \"/srv/db\""),
-        (with(json!({"Count": 2})), "has 2 replicas that would write"),
     ] {
         let refusal = cluster.refusal(compose(&[group]));
         assert!(refusal.contains(reason), "{refusal}");
     }
     cluster.run(compose(&[database()]));
-    let scale = WorkCommand::Scale {
-        job: key("shop"),
-        group: "db".to_owned(),
-        count: Some(2),
-        message: String::new(),
-        error: false,
-        author: String::new(),
-    };
-    assert!(cluster.refusal(scale).contains("has 2 replicas that would write"));
     let global = json!({"Type": "system", "TaskGroups": [service("agent", &["data"], "")]});
     assert!(cluster.refusal(run("logs", 1, &global)).contains("runs on every node"));
 }

@@ -11,6 +11,7 @@ mod operators;
 mod promises;
 mod replacements;
 mod room;
+mod shared;
 mod trials;
 mod writers;
 

@@ -283,13 +283,11 @@ fn group_of<'a>(job: &'a Job, given: Option<&str>) -> Result<&'a str, CliError> 
     Err(CliError::invalid(message).hint(printable(&format!("its groups are {}", names.join(", ")))))
 }
 
-/// Returns a volume to which at most one replica of a group writes, and several with `count`. The leader refuses that for a
-/// mirrored one.
+/// Returns a volume to which at most one replica of a group writes, and several with `count`.
 fn newly_shared_volume(job: &Value, group: &str, count: u32) -> Option<String> {
     let job = JobDocument::parse(job.clone()).ok()?;
     let group = job.group(group).filter(|group| group.count <= 1 && count > 1)?;
-    let mut written = group.volumes_written_by_all_replicas().into_iter();
-    written.find(|volume| group.declared_mirror(volume, 0).is_none())
+    group.volumes_written_by_all_replicas().into_iter().next()
 }
 
 async fn scale(context: &CommandContext, job: &NamedJob, words: &[String], yes: bool) -> CommandOutcome {
