@@ -166,6 +166,10 @@ fn started_by(state: &WorkState, command: &WorkCommand) -> Vec<StartedJob> {
         WorkCommand::Transfer(TransferCommand::Move { volume, .. } | TransferCommand::Import { volume, .. }) => {
             users_of(volume)
         }
+        WorkCommand::Transfer(TransferCommand::Unmirror { volume, .. }) => {
+            let records = state.volumes_named(&volume.namespace, &volume.name);
+            records.flat_map(|record| -> Vec<_> { users_of(&record.key) }).collect()
+        }
         // These start nothing, or only finish what a permitted request has begun.
         WorkCommand::Deregister { .. }
         | WorkCommand::CreateCopy(_)

@@ -1,4 +1,4 @@
-//! The routes that export, import and move a volume.
+//! The routes that export, import, move and unmirror a volume.
 //!
 //! An import takes two requests. The first can be refused before any byte of the archive is on its way, and the reason of a
 //! later failure stays in the record, where the client finds it also if its connection broke.
@@ -14,7 +14,7 @@ use revoada_scheduler::{
     WorkRefused,
 };
 
-use crate::call::{AuditedChange, NomadAnswer, NomadCall, parse_id};
+use crate::call::{AuditedChange, NomadAnswer, NomadCall, parse_id, with_index};
 use crate::limits::AGENT_WAIT_MAX;
 use crate::permission::{NomadPermission, VOLUME_CONTENT, VOLUMES};
 use crate::read::node_named;
@@ -130,6 +130,29 @@ pub(crate) async fn relocate(call: &mut NomadCall, name: &str) -> NomadAnswer {
     let command = TransferCommand::Move {
         volume: record.key.clone(),
         to: node.id,
+        author: call.caller.user().to_string(),
+    };
+    begin(call, &volume, command).await
+}
+
+/// Answers with the names of the volumes that have to become ordinary with one, or refuses as [`unmirror`] would.
+pub(crate) async fn plan_unmirroring(call: &mut NomadCall, name: &str) -> NomadAnswer {
+    let volume = call.key_to_change(name)?;
+    call.require(permission_for(false, &volume)).await?;
+    let state = call.newest().await?;
+    let (index, plan) = (state.index(), move || Ok(state.plan_unmirroring(&volume)?));
+    let planned = call.server.offload(Box::new(plan)).await?;
+    let names = Vec::from_iter(planned.into_iter().map(|key| key.name));
+    Ok(with_index(call.json(&names.into()), index))
+}
+
+/// Begins to make a mirrored volume ordinary.
+pub(crate) async fn unmirror(call: &mut NomadCall, name: &str) -> NomadAnswer {
+    let volume = call.key_to_change(name)?;
+    let needed = permission_for(false, &volume);
+    call.authorize(audited("unmirror", &volume), needed).await?;
+    let command = TransferCommand::Unmirror {
+        volume: volume.clone(),
         author: call.caller.user().to_string(),
     };
     begin(call, &volume, command).await

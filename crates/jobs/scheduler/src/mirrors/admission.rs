@@ -324,7 +324,9 @@ impl WorkState {
             for (name, options) in &mirrors {
                 if !declared.contains_key(name) {
                     warnings.insert(format!(
-                        "the volume {name:?} stays mirrored, although {service:?} does not ask for that"
+                        "the volume {name:?} stays mirrored, although {service:?} does not ask for that; to make it ordinary, \
+                         run: revoada volume unmirror {}",
+                        as_arguments(&job.namespace, name)
                     ));
                 } else if options.min_copies == options.copies {
                     warnings.insert(format!(

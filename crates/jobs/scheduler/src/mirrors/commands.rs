@@ -56,7 +56,7 @@ impl WorkState {
         Ok(())
     }
 
-    fn mirror_to_change(&self, volume: &NamespacedName) -> Result<MirroredVolume, WorkRefused> {
+    pub(super) fn mirror_to_change(&self, volume: &NamespacedName) -> Result<MirroredVolume, WorkRefused> {
         let NamespacedName { namespace, name } = volume;
         self.find_volumes(namespace, name, None)?;
         let mirror = self.mirror_named(namespace, name).map(|mirror| (**mirror).clone());

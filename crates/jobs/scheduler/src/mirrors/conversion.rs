@@ -185,13 +185,16 @@ impl WorkState {
 
     /// Returns true if a stored job or a PersistentVolume asks for a volume to be mirrored.
     fn is_asked_for(&self, volume: &NamespacedName) -> bool {
-        if self.get::<crate::BoundVolume>(volume).is_some() {
-            return true;
-        }
-        self.mounts_in(&volume.namespace).iter().any(|mounts| {
+        self.get::<crate::BoundVolume>(volume).is_some() || self.job_that_asks_for(volume).is_some()
+    }
+
+    /// Returns a stored job that asks for a volume to be mirrored.
+    pub(super) fn job_that_asks_for(&self, volume: &NamespacedName) -> Option<&str> {
+        let asking = self.mounts_in(&volume.namespace).into_iter().find(|mounts| {
             let mut indexes = 0..mounts.group.count.clamp(1, crate::limits::MIRRORS_MAX as u32);
             indexes.any(|index| mounts.group.declared_mirror(&volume.name, index).is_some())
-        })
+        });
+        asking.map(|mounts| mounts.job.id.as_str())
     }
 
     fn undo_conversion(&mut self, mirror: &mut MirroredVolume, original: &VolumeRecord) {

@@ -27,6 +27,7 @@ mod replacement;
 mod reports;
 mod room;
 pub(crate) mod summary;
+mod unmirroring;
 mod upgrade;
 mod views;
 mod writer;

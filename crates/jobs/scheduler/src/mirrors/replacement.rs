@@ -19,7 +19,17 @@ use crate::{
 };
 
 impl VolumeTransfer {
+    /// Returns true if it gives a mirrored volume other files.
     pub(crate) fn replaces_mirror(&self) -> bool {
+        self.is_import && self.is_of_mirror()
+    }
+
+    /// Returns true if it copies the files of a mirrored volume into an ordinary one.
+    pub fn unmirrors(&self) -> bool {
+        !self.is_import && self.is_of_mirror()
+    }
+
+    pub(crate) fn is_of_mirror(&self) -> bool {
         (self.original.as_ref()).is_some_and(|original| original.engine_name.starts_with(MIRROR_ENGINE_PREFIX))
     }
 
@@ -75,7 +85,7 @@ impl WorkState {
     /// Returns the reason why the target's node cannot have the successor beside the present copies.
     pub(crate) fn successor_obstacle(&self, transfer: &VolumeTransfer) -> Option<String> {
         let old = self.mirror_named(&transfer.volume.namespace, &transfer.volume.name);
-        let old = old.filter(|_| !transfer.precedes_snapshot)?;
+        let old = old.filter(|_| !transfer.precedes_snapshot && !transfer.unmirrors())?;
         let obstacle = self.copy_obstacle(self.member_node(transfer.target.node)?, old.record.wanted_size_bytes)?;
         Some(format!(
             "the mirrored volume {:?} keeps its copies until a new one is filled, and {} {obstacle}; make room there, or \

@@ -111,7 +111,7 @@ impl VolumeTransfer {
     }
 }
 
-/// A change of a transfer. Users give the first five, and the leader the others.
+/// A change of a transfer. Users give the first six, and the leader the others.
 #[derive(Debug, Clone)]
 pub enum TransferCommand {
     /// Begins an import into a new volume.
@@ -122,6 +122,13 @@ pub enum TransferCommand {
         volume: VolumeKey,
         /// The node that gets it.
         to: WorkId,
+        /// The user.
+        author: String,
+    },
+    /// Begins to make a mirrored volume ordinary.
+    Unmirror {
+        /// The volume.
+        volume: NamespacedName,
         /// The user.
         author: String,
     },

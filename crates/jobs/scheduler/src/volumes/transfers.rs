@@ -46,6 +46,16 @@ pub fn is_plain_volume_name(name: &str) -> bool {
             .all(|letter| letter.is_ascii_alphanumeric() || "_.-".contains(letter))
 }
 
+/// The origin of the files with which a transfer fills its target.
+enum TransferSource {
+    Original,
+    Archive,
+    Backup {
+        owner: VolumeOwner,
+        precedes_snapshot: bool,
+    },
+}
+
 /// A group of a job that is not stopped and names a volume.
 struct ActiveUser {
     version: Arc<JobVersion>,
@@ -68,11 +78,12 @@ impl WorkState {
         let transfer = self.all::<VolumeTransfer>().find(is_of_it)?;
         let VolumeKey { namespace, name, .. } = &volume.key;
         Some(format!(
-            "waits while its volume {name} is being {} to {}; to end that, run: revoada volume cancel {}",
+            "waits while its volume {name} is being {} {}; to end that, run: revoada volume cancel {}",
             match (&transfer.restored, transfer.is_import) {
-                (Some(_), _) => "restored",
-                (None, true) => "imported",
-                (None, false) => "moved",
+                (Some(_), _) => "restored to",
+                (None, true) => "imported to",
+                (None, false) if transfer.unmirrors() => "made ordinary on",
+                (None, false) => "moved to",
             },
             transfer.target.node_name,
             as_arguments(namespace, name)
@@ -216,10 +227,13 @@ impl WorkState {
                 None => return Some(format!("the node {node_name} was removed")),
             }
         }
-        if transfer.replaces_mirror() && self.original_of(transfer).is_none() {
+        if transfer.is_of_mirror() && self.original_of(transfer).is_none() {
             return Some(format!(
                 "the volume {name:?} has changed its node, or was released or deleted; `revoada volume list` shows its state"
             ));
+        }
+        if transfer.unmirrors() {
+            return self.unmirroring_obstacle(&transfer.volume);
         }
         let is_other = |record: &&Arc<VolumeRecord>| match &transfer.original {
             Some(original) => record.key.node == target.node && target.node != original.node,
@@ -257,7 +271,11 @@ impl WorkState {
             TransferCommand::Create(creation) => self.begin_creation(creation),
             TransferCommand::Move { volume, to, author } => {
                 self.check_move(&volume, to)?;
-                self.begin_transfer(&volume, to, author, None, false)
+                self.begin_transfer(&volume, to, author, TransferSource::Original)
+            }
+            TransferCommand::Unmirror { volume, author } => {
+                let volume = self.check_unmirroring(&volume)?;
+                self.begin_transfer(&volume, volume.node, author, TransferSource::Original)
             }
             TransferCommand::Import {
                 volume,
@@ -265,7 +283,7 @@ impl WorkState {
                 author,
             } => {
                 self.check_import(&volume, may_replace)?;
-                self.begin_transfer(&volume, volume.node, author, None, false)
+                self.begin_transfer(&volume, volume.node, author, TransferSource::Archive)
             }
             TransferCommand::Restore {
                 volume,
@@ -278,7 +296,15 @@ impl WorkState {
                     return Err(WorkRefused::Conflict(format!("the volume {:?} exists", volume.name)));
                 }
                 // No user has this name, so nobody can upload an archive in place of the backup.
-                self.begin_transfer(&volume, to, String::new(), Some(owner), precedes_snapshot)
+                self.begin_transfer(
+                    &volume,
+                    to,
+                    String::new(),
+                    TransferSource::Backup {
+                        owner,
+                        precedes_snapshot,
+                    },
+                )
             }
             TransferCommand::Fail { transfer, reason } => {
                 self.fail_transfer(transfer, &reason);
@@ -399,14 +425,21 @@ impl WorkState {
         volume: &VolumeKey,
         to: WorkId,
         author: String,
-        restored: Option<VolumeOwner>,
-        precedes_snapshot: bool,
+        source: TransferSource,
     ) -> Result<(), WorkRefused> {
+        let (is_import, restored, precedes_snapshot) = match source {
+            TransferSource::Original => (false, None, false),
+            TransferSource::Archive => (true, None, false),
+            TransferSource::Backup {
+                owner,
+                precedes_snapshot,
+            } => (true, Some(owner), precedes_snapshot),
+        };
         let record = self.get::<VolumeRecord>(volume).cloned();
         let transfer = VolumeTransfer {
             id: self.draw(),
             volume: NamespacedName::new(&volume.namespace, &volume.name),
-            is_import: to == volume.node || restored.is_some(),
+            is_import,
             restored,
             precedes_snapshot,
             original: record.as_deref().map(copy_of),
@@ -517,6 +550,12 @@ impl WorkState {
                 let from = transfer.key_on(original.node);
                 let former = self.get::<VolumeRecord>(&from).cloned();
                 self.relocate_volume(&from, node, &engine, &engine_name);
+                if transfer.unmirrors()
+                    && let Some(ordinary) = self.edit::<VolumeRecord>(&from)
+                {
+                    // A later mirror has the size that it asks for.
+                    ordinary.grown_mirror_bytes = None;
+                }
                 match former.filter(|former| !former.is_mirrored()) {
                     Some(former) if transfer.kept_original().is_some() => drop(self.keep_replaced(&former)),
                     Some(_) => transfer.obsolete.push(original),

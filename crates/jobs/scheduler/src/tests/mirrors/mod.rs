@@ -13,6 +13,7 @@ mod replacements;
 mod room;
 mod shared;
 mod trials;
+mod unmirroring;
 mod writers;
 
 use revoada_mirror::{Change, CopyState, ImageId, Proposal};

@@ -71,3 +71,54 @@ async fn a_conversion_into_too_small_a_volume_is_refused_before_the_service_stop
     shop.mirrored(0).await;
     shop.comes_to_say(0, &["logs", "job/shop"], "start 8").await;
 }
+
+#[tokio::test]
+#[ignore = "long: cargo xtask test --long"]
+async fn the_volumes_of_a_service_become_ordinary_in_one_stop_and_keep_their_files() {
+    if !has_own_mounts() {
+        return;
+    }
+    let shop = Shop::start().await;
+    let both =
+        COMPOSE.replace("db:/state", "db:/state, logs:/logs") + "  logs:\n    x-revoada: { size: 64MiB, copies: 2 }\n";
+    shop.apply(&both).await;
+    shop.comes_to_say(0, &["logs", "job/shop"], "acked").await;
+    let unmirror = ["volume", "unmirror", "shop_db", "--yes"];
+    let refusal = shop.says(0, &unmirror);
+    assert!(refusal.contains("x-revoada"), "{refusal}");
+
+    shop.apply(&both.replace("x-revoada: { size: 64MiB, copies: 2 }", "{}"))
+        .await;
+    shop.comes_to_say(0, &["logs", "job/shop"], "start 2").await;
+    let question = shop.says(0, &unmirror[..3]);
+    assert!(
+        question.contains("shop_db and shop_logs") && question.contains("--yes"),
+        "{question}"
+    );
+    let node = shop.rig.node_of(&shop.rig.runs(0, "shop", 1).await[0]);
+    let acked = shop.acked(node);
+    let done = shop.rig.revoada(0, &unmirror);
+    assert_eq!(done.matches("an ordinary volume on").count(), 2, "{done}");
+    shop.comes_to_say(0, &["logs", "job/shop"], "start 3").await;
+    assert!(shop.logged(node, "found").into_iter().max() >= Some(acked));
+    until("the copies are deleted", 3 * PATIENCE, async || {
+        let folders = shop
+            .rig
+            .cluster
+            .nodes
+            .iter()
+            .map(|node| node.config.folder.join(JobsConfig::FOLDER));
+        let copies = folders
+            .flat_map(|folder| fs::read_dir(folder.join("mirrors")))
+            .flatten()
+            .flatten();
+        let left = Vec::from_iter(
+            copies
+                .map(|copy| copy.path())
+                .filter(|copy| copy.join("volume.json").exists()),
+        );
+        left.is_empty().then_some(()).ok_or(format!("{left:?}"))
+    })
+    .await;
+    assert_eq!(shop.starts(), 3);
+}

@@ -11,6 +11,7 @@ mod list;
 pub mod mirror;
 mod restore;
 pub mod transfer;
+mod unmirror;
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
@@ -38,6 +39,7 @@ Examples:
   revoada volume grow shop_db --size 20GiB
   revoada volume recover shop_db --accept-loss
   revoada volume upgrade shop_db
+  revoada volume unmirror shop_db
   revoada volume delete shop_db --node node-2
   revoada volume adopt shop_db --to node-3     after node-3 has joined again
 
@@ -72,6 +74,8 @@ pub enum VolumeSubcommand {
     Upgrade(mirror::UpgradeArguments),
     /// Continues with an outdated copy of a mirrored volume
     Recover(mirror::RecoverArguments),
+    /// Makes a mirrored volume an ordinary one, with its files
+    Unmirror(unmirror::UnmirrorArguments),
     /// Deletes a volume that no job uses, with its files
     Delete(delete::DeleteArguments),
     /// Uses data that a node's engine already has as a volume
@@ -156,6 +160,7 @@ pub async fn run(context: &CommandContext, arguments: VolumeArguments) -> Comman
         VolumeSubcommand::Grow(arguments) => mirror::grow(context, &arguments).await.map(|()| CommandExit::Done),
         VolumeSubcommand::Upgrade(arguments) => mirror::upgrade(context, &arguments).await.map(|()| CommandExit::Done),
         VolumeSubcommand::Recover(arguments) => mirror::recover(context, &arguments).await.map(|()| CommandExit::Done),
+        VolumeSubcommand::Unmirror(arguments) => unmirror::run(context, &arguments).await,
         VolumeSubcommand::Delete(arguments) => delete::run(context, &arguments).await,
         VolumeSubcommand::Adopt(arguments) => adopt::run(context, &arguments).await,
     }
