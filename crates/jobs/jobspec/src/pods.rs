@@ -226,6 +226,8 @@ impl PodReader<'_> {
         group["Meta"][environment::DOLLAR_KEY] = "$".into();
         self.add_backup_options(&mut group, &mut tasks);
         MetaEntry::Mirrors(&self.mirrors).write_to(&mut group);
+        MetaEntry::OrdinaryVolumes(&Vec::from_iter(self.ordinary_volumes.iter().map(String::as_str)))
+            .write_to(&mut group);
         self.add_fence(&mut group);
         group["Constraints"] = json!(self.constraints());
         group["Networks"] = json!([self.network()]);

@@ -245,6 +245,8 @@ pub struct JobRegistration {
     pub has_host_access: bool,
     /// The answers to [`host_path_questions`](super::WorkState::host_path_questions); none if the nodes were not asked.
     pub host_paths: Option<super::HostPathAnswers>,
+    /// The answers to [`image_inspections`](super::WorkState::image_inspections).
+    pub image_folders: super::ImageFolders,
     /// The user.
     pub author: String,
 }

@@ -58,6 +58,8 @@ pub use mirrors::capacity::VolumeFootprint;
 pub use mirrors::options::*;
 pub use mirrors::records::*;
 pub use mirrors::summary::*;
+pub use mirrors::switch::{MirrorSwitch, MirrorWish, PendingConversion, SwitchStatus};
+pub use mirrors::switch_plan::ImageFolders;
 pub use mirrors::{
     ImageInspection, LapsedPromises, PlannedConversion, mirror_count_refusal, mirror_refusals, uncovered_image_volumes,
 };

@@ -27,6 +27,7 @@ pub enum WorkTable {
     Claims = b'c',
     Deployments = b'd',
     Evaluations = b'e',
+    MirrorSwitch = b'h',
     Ingress = b'i',
     Jobs = b'j',
     PodServices = b'k',
@@ -153,6 +154,7 @@ pub struct WorkState {
     volumes: RecordTable<VolumeRecord>,
     transfers: RecordTable<VolumeTransfer>,
     mirrors: RecordTable<crate::MirroredVolume>,
+    mirror_switch: RecordTable<crate::MirrorSwitch>,
     bindings: RecordTable<crate::BoundVolume>,
     untrusted: RecordTable<crate::UntrustedAllowances>,
     volumes_by_node: OrdMap<WorkId, OrdSet<VolumeKey>>,
@@ -244,6 +246,7 @@ records! {
     VolumeRecord: Volumes volumes, VolumeKey = |volume| volume.key.clone(), volumes_by_node by key.node;
     VolumeTransfer: Transfers transfers, WorkId = |transfer| transfer.id;
     crate::MirroredVolume: Mirrors mirrors, crate::VolumeId = |mirror| mirror.record.id;
+    crate::MirrorSwitch: MirrorSwitch mirror_switch, () = |_switch| ();
     crate::BoundVolume: Bindings bindings, NamespacedName = |bound| bound.volume.clone();
     crate::UntrustedAllowances: Untrusted untrusted, () = |_allowances| ();
     JobVariable: Variables variables, NamespacedName = |variable| variable.key.clone();

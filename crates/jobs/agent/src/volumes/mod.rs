@@ -82,6 +82,12 @@ impl VolumeProvider for VolumeHook {
                 return self.0.mirrors.provide(task, name, progress).await;
             }
             WantedVolume::OfImage(folder)
+                if let name = image_folder(task, folder).volume_name(of)
+                    && self.0.mirrors.is_mirrored(task, &name) =>
+            {
+                return self.0.mirrors.provide(task, &name, progress).await;
+            }
+            WantedVolume::OfImage(folder)
                 if task.of.group.meta.mirrors.is_some() && kept_copy_target(folder).is_none() =>
             {
                 return Err(TaskSetupError {

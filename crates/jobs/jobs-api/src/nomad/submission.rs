@@ -189,11 +189,13 @@ pub(crate) async fn register(call: &mut NomadCall, body: Body, path_id: Option<&
         false => (!may(AccessVerb::Create) || !may(AccessVerb::Update)).then_some(present_index),
     };
     let job = call.cluster().with_image_digests(job).await?;
-    warnings.extend(mirrors::check_job(call, &call.committed(), &job).await?);
+    let (of_mirrors, image_folders) = mirrors::check_job(call, &call.committed(), &job).await?;
+    warnings.extend(of_mirrors);
     let host_paths = survey_for(call, &standing, &job).await;
     let registration = JobRegistration {
         job,
         host_paths,
+        image_folders,
         source: source_of(&mut fields, &mut warnings)?,
         enforce_index,
         preserve_counts: fields.flag("PreserveCounts")?,
@@ -229,7 +231,7 @@ pub(crate) async fn plan(call: &mut NomadCall, body: Body, path_id: &str) -> Nom
     let state = Box::pin(super::dry_run::check(call, state, &job, &mut submitted.fields)).await?;
     warnings.extend(route_warnings(call, &state, &job).await?);
     let job = call.cluster().with_image_digests(job).await?;
-    warnings.extend(mirrors::check_job(call, &state, &job).await?);
+    warnings.extend(mirrors::check_job(call, &state, &job).await?.0);
     let (with_diff, now_ns, index) = (submitted.fields.flag("Diff")?, call.cluster().now_ns(), state.index());
     let host_paths = survey_for(call, &standing, &job).await;
     // Nomad itself has no such fields.

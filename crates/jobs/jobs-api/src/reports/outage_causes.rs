@@ -93,16 +93,17 @@ fn data_reason(volumes: &[String], image_folders: &[String], paths: &[String]) -
 fn data_remedy(job: &JobSpec, is_pod: bool, is_unnamed: bool, has_paths: bool) -> String {
     let how = match (is_pod, job.is_from_compose()) {
         (true, _) => "use a claim with `storageClassName: mirrored`",
-        (_, true) => "give it `x-revoada: { size: 10GiB, copies: 2 }` in the Compose file",
+        (_, true) => "run `revoada volume mirror enable --existing`",
         _ => "name it in the group's `meta` as `\"revoada.mirrors\" = \"NAME size=10GiB\"`",
     };
     match (has_paths, is_unnamed) {
         (true, _) => {
             format!("keep a host's data on storage that the nodes declare as `shared`, or mirror it in a volume: {how}")
         }
-        (false, true) => "mount a mirrored volume over an image's volume; if its data may be lost, give the service \
-                          `x-revoada: { image_volumes: discard }`"
-            .to_owned(),
+        (false, true) => format!(
+            "to mirror an image's volume, {how}; if its data may be lost, give the service `x-revoada: {{ image_volumes: \
+             discard }}`"
+        ),
         (false, false) => format!("to mirror a volume, {how}"),
     }
 }

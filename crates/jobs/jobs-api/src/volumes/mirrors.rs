@@ -8,8 +8,8 @@ use futures::future::join_all;
 use revoada_core::access::AccessVerb;
 use revoada_core::error::ErrorKind;
 use revoada_scheduler::{
-    Allocation, JobDocument, JobVersion, MirrorCommand, NamespacedName, StandbyGroup, VolumeCommand, WorkCommand,
-    WorkNode, WorkNodeStatus, WorkState, uncovered_image_volumes,
+    Allocation, ImageFolders, JobDocument, JobVersion, MirrorCommand, NamespacedName, StandbyGroup, VolumeCommand,
+    WorkCommand, WorkNode, WorkNodeStatus, WorkState, uncovered_image_volumes,
 };
 use serde_json::json;
 
@@ -20,7 +20,7 @@ use crate::read::node_named;
 use crate::refusal::NomadRefusal;
 use crate::volumes::audited;
 
-async fn execute(call: &NomadCall, command: MirrorCommand) -> NomadAnswer {
+pub(super) async fn execute(call: &NomadCall, command: MirrorCommand) -> NomadAnswer {
     let command = WorkCommand::Volume(VolumeCommand::Mirror(command));
     call.written(&call.execute(command).await?, json!({}))
 }
@@ -136,17 +136,18 @@ pub(crate) async fn accept_removal(call: &mut NomadCall, node: &str) -> NomadAns
 }
 
 /// Returns the warnings about a job's mirrored volumes, and refuses it if an image declares a volume beside them, or if the
-/// files of an ordinary volume do not fit. Only nodes can tell that.
+/// files of an ordinary volume do not fit. Only nodes can tell that, so their answers about the images are returned too.
 pub(crate) async fn check_job(
     call: &NomadCall,
     state: &Arc<WorkState>,
     job: &JobDocument,
-) -> Result<Vec<String>, NomadRefusal> {
+) -> Result<(Vec<String>, ImageFolders), NomadRefusal> {
     let voters = call.cluster().members().into_iter().filter(|member| member.is_voter);
     let version = Arc::new(JobVersion {
         job: job.clone(),
         ..JobVersion::default()
     });
+    let (later, job) = (Arc::clone(state), job.clone());
     let (state, own, voters) = (
         Arc::clone(state),
         Arc::clone(&version),
@@ -168,20 +169,24 @@ pub(crate) async fn check_job(
     });
     let (answers, of_sizes) = tokio::join!(join_all(answers), super::conversions::check_sizes(call, conversions));
     warnings.extend(of_sizes?);
-    for (group, folders) in answers {
-        match folders {
-            Some(folders) if folders.is_empty() => {}
-            Some(folders) => {
-                return Err(NomadRefusal::of_server(
-                    ErrorKind::Invalid,
-                    uncovered_image_volumes(&group, &folders),
-                ));
+    let judge = move || {
+        let known = answers
+            .iter()
+            .filter_map(|(group, folders)| Some((group.clone(), folders.clone()?)));
+        let known: ImageFolders = known.collect();
+        let asks = |group: &str| job.group(group).is_some_and(|group| group.meta.mirrors.is_some());
+        for (group, folders) in answers.iter().filter(|(group, _)| asks(group)) {
+            match folders {
+                Some(folders) if folders.is_empty() || later.switch_mirrors_image(&job, &known, group) => {}
+                Some(folders) => return Err(NomadRefusal::of_server(ErrorKind::Invalid, uncovered_image_volumes(group, folders))),
+                None => warnings.push(format!(
+                    "no node has the image of {group:?} yet; if it declares a volume that no mirrored volume covers, the \
+                     service fails to start, and `revoada job status` names the folder"
+                )),
             }
-            None => warnings.push(format!(
-                "no node has the image of {group:?} yet; if it declares a volume that no mirrored volume covers, the \
-                 service fails to start, and `revoada job status` names the folder"
-            )),
         }
-    }
-    Ok(warnings)
+        warnings.extend(later.switch_notes(&job, &known));
+        Ok((warnings, known))
+    };
+    call.server.offload(Box::new(judge)).await
 }

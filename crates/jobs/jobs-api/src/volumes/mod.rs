@@ -4,6 +4,7 @@ mod conversions;
 pub(crate) mod creation;
 pub(crate) mod deployed;
 mod mirror_questions;
+pub(crate) mod mirror_switch;
 pub(crate) mod mirrors;
 pub(crate) mod transfers;
 

@@ -50,7 +50,10 @@ pub fn refuse_unused(top: &ComposeSection<'_>, project: &str, job: &Value) {
     let own = top.get(EXTENSION);
     // It may only hold an anchor, which services or volumes refer to.
     let mut places = members("services").chain(members("volumes"));
-    if own.is_set() && !places.any(|(_, member)| member[EXTENSION] == *own.value) {
+    if own.is_set()
+        && !super::mirrors::is_default_of_copies(own.value)
+        && !places.any(|(_, member)| member[EXTENSION] == *own.value)
+    {
         refuse_unread(&top.field, EXTENSION);
     }
     let mut mirrored = BTreeSet::<String>::new();

@@ -75,6 +75,7 @@ impl<'a> ProjectStorage<'a> {
         top: &ComposeSection<'a>,
     ) -> Self {
         let (mut volumes, mut devices, mut mirrors) = (BTreeMap::new(), BTreeMap::new(), ProjectMirrors::default());
+        mirrors.read_default(&top.field.child("x-revoada"));
         for (key, field) in top.get("volumes").entries() {
             let name = volume_name(project, key, &field.section());
             match volume_device(&field) {

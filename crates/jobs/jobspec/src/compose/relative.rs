@@ -243,7 +243,12 @@ fn mirrors_of(group: &Value) -> BTreeMap<String, MirrorOptions> {
 /// Returns the size with which a job asks for a volume to be mirrored.
 pub fn mirror_size(job: &Value, volume: &str) -> Option<u64> {
     let mut groups = items(&job["TaskGroups"]).iter();
-    groups.find_map(|group| mirrors_of(group).get(volume).map(|options| options.size_bytes))
+    groups.find_map(|group| {
+        mirrors_of(group)
+            .get(volume)
+            .filter(|options| !options.is_thin())
+            .map(|options| options.size_bytes)
+    })
 }
 
 /// Changes that size.

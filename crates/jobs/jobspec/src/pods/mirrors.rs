@@ -20,6 +20,10 @@ impl PodReader<'_> {
     /// Notes the volume `source` as mirrored, if its claim asks for that.
     pub(super) fn add_mirror(&mut self, source: &str, claim: &Value) {
         if !is_mirrored(claim) {
+            // Only a claim without a class leaves the choice to the cluster.
+            if !claim["spec"]["storageClassName"].is_null() {
+                self.ordinary_volumes.push(source.to_owned());
+            }
             return;
         }
         let name = scalar(&claim["metadata"]["name"]);
@@ -39,10 +43,10 @@ impl PodReader<'_> {
         );
         let size_bytes = quantity::whole(&claim["spec"]["resources"]["requests"]["storage"]);
         match MirrorOptions::validate(size_bytes, copies, min_copies) {
-            Ok(options) => drop(self.mirrors.insert(source.to_owned(), options)),
-            Err(_) if size_bytes.is_none() => self.found.refuse(format_args!(
+            _ if size_bytes.is_none() => self.found.refuse(format_args!(
                 "the claim {name:?} is mirrored, and needs spec.resources.requests.storage, such as 10Gi"
             )),
+            Ok(options) => drop(self.mirrors.insert(source.to_owned(), options)),
             Err(error) => self.found.refuse(format_args!("the claim {name:?}: {error}")),
         }
     }

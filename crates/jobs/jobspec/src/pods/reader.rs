@@ -56,6 +56,8 @@ pub(super) struct PodReader<'a> {
     pub has_data: bool,
     /// The mirrored volumes that containers mount.
     pub mirrors: BTreeMap<String, MirrorOptions>,
+    /// The volumes of the claims that have another class.
+    pub ordinary_volumes: Vec<String>,
     pub secrets: StringMap,
     pub found: JobFindings,
     referenced: &'a ReferencedDocuments,
@@ -98,6 +100,7 @@ impl<'a> PodReader<'a> {
             ports: BTreeMap::new(),
             has_data: false,
             mirrors: BTreeMap::new(),
+            ordinary_volumes: Vec::new(),
             secrets: StringMap::new(),
             found: JobFindings::default(),
             referenced,

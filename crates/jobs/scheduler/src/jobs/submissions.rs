@@ -224,6 +224,7 @@ impl WorkState {
         }
         check_size(&job)?;
         self.admit_protections(&job)?;
+        self.apply_switch(&job, &registration.image_folders);
         self.admit_mirrors(&job)?;
         self.admit_host_paths(&job, registration.host_paths.as_ref())?;
         self.admit_deployed_volumes(&job)?;

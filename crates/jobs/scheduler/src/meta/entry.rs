@@ -36,6 +36,10 @@ pub enum MetaEntry<'a> {
     DiscardsImageVolumes,
     /// The group's mirrored volumes, by their names.
     Mirrors(&'a BTreeMap<String, MirrorOptions>),
+    /// The number of copies of the group's new volumes.
+    Copies(u32),
+    /// The group's volumes that are not mirrored unasked.
+    OrdinaryVolumes(&'a [&'a str]),
     /// The method for backups. A dump has an entry of its own, which wins over the other methods.
     Backup(&'a BackupMethod),
     /// The targets of the task's mounts that backups leave out. They have no commas.
@@ -78,6 +82,11 @@ impl MetaEntry<'_> {
                 let items = volumes.iter().map(|(name, options)| format!("{name} {options}"));
                 (key::MIRRORS, joined(items, "; ")?)
             }
+            Self::Copies(count) => (key::COPIES, count.to_string()),
+            Self::OrdinaryVolumes(names) => (
+                key::ORDINARY_VOLUMES,
+                joined(names.iter().map(|name| (*name).to_owned()), ",")?,
+            ),
             Self::Backup(method @ BackupMethod::Dump(_)) => (key::BACKUP_DUMP, method.text().to_owned()),
             Self::Backup(method) => (key::BACKUP, method.text().to_owned()),
             Self::BackupSkips(targets) => (

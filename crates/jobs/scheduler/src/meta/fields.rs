@@ -70,6 +70,10 @@ pub struct GroupFields {
     pub discards_image_volumes: bool,
     /// Its request for mirrored volumes, if it has one: their options by their names, which may have `${NOMAD_ALLOC_INDEX}`.
     pub mirrors: Option<Result<BTreeMap<String, MirrorOptions>, InvalidMirrorOptions>>,
+    /// The number of copies of its new volumes, instead of the cluster's choice.
+    pub copies: Option<u32>,
+    /// The names of its volumes that the cluster must not mirror unasked.
+    pub ordinary_volumes: Vec<String>,
     /// The method of the tasks that have none of their own.
     pub backup: Option<BackupMethod>,
 }
@@ -95,6 +99,12 @@ impl MetaFields for GroupFields {
             deadline_seconds: number(key::DEADLINE_SECONDS),
             discards_image_volumes: value_of(key::IMAGE_VOLUMES) == Some(DISCARD),
             mirrors: value_of(key::MIRRORS).map(values::mirrors),
+            copies: number(key::COPIES).map(|count| count.clamp(1, crate::limits::MIRROR_COPIES_MAX.into()) as u32),
+            ordinary_volumes: (value_of(key::ORDINARY_VOLUMES)
+                .into_iter()
+                .flat_map(|names| names.split(',')))
+            .map(str::to_owned)
+            .collect(),
             backup: values::backup(value_of(key::BACKUP), value_of(key::BACKUP_DUMP)),
         }
     }

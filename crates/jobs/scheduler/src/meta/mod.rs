@@ -27,6 +27,7 @@ mod key {
     pub const BACKUP: &str = "revoada.backup";
     pub const BACKUP_DUMP: &str = "revoada.backup-dump";
     pub const BACKUP_SKIP: &str = "revoada.backup-skip";
+    pub const COPIES: &str = "revoada.copies";
     pub const DEADLINE_SECONDS: &str = "revoada.deadline-seconds";
     pub const DEPENDS_ON: &str = "revoada.depends-on";
     pub const FAILURES_MAX: &str = "revoada.failures-max";
@@ -40,6 +41,7 @@ mod key {
     pub const MIRRORS: &str = "revoada.mirrors";
     pub const NEVER_PULLS: &str = "revoada.never-pull";
     pub const NON_ROOT: &str = "revoada.non-root";
+    pub const ORDINARY_VOLUMES: &str = "revoada.ordinary-volumes";
     pub const PARALLELISM: &str = "revoada.parallelism";
     pub const REPLACES_LAUNCHES: &str = "revoada.replaces-launches";
     pub const RESTART: &str = "revoada.restart";
@@ -79,7 +81,9 @@ impl Meta<GroupFields> {
     /// Returns true if the two are equal, except for the options of their mirrored volumes.
     pub(crate) fn eq_ignoring_mirror_options(&self, other: &Self) -> bool {
         let [own_names, other_names] = [self, other].map(|meta| meta.valid_mirrors().map(|(name, _)| name));
-        own_names.eq(other_names) && without(&self.entries, key::MIRRORS).eq(without(&other.entries, key::MIRRORS))
+        let is_other = |(name, _): &(&String, &String)| ![key::COPIES, key::ORDINARY_VOLUMES].contains(&name.as_str());
+        let [own_rest, other_rest] = [self, other].map(|meta| without(&meta.entries, key::MIRRORS).filter(is_other));
+        own_names.eq(other_names) && own_rest.eq(other_rest)
     }
 }
 

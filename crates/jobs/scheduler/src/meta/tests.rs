@@ -87,6 +87,8 @@ fn the_entries_of_a_group_keep_their_stored_form() {
         deadline_seconds: Some(90),
         discards_image_volumes: true,
         mirrors: Some(Ok(mirrors)),
+        copies: None,
+        ordinary_volumes: Vec::new(),
         backup: Some(BackupMethod::Live),
     };
     assert_eq!(GroupFields::of_json(&group), expected);
@@ -135,7 +137,7 @@ fn an_empty_list_writes_nothing() {
 fn entries_that_were_written_by_hand_stay_as_they_are() {
     let entries = json!({
         "revoada.restart": "sometimes", "revoada.depends-on": " a , ,b:soon, c:healthy", "revoada.parallelism": "many",
-        "revoada.global": "yes", "revoada.backup": "never", "revoada.mirrors": "db", "own": "1",
+        "revoada.global": "yes", "revoada.backup": "never", "revoada.mirrors": "db x", "own": "1",
     });
     let job = json!({"Meta": {"revoada.group-names": "false"}, "TaskGroups": [{"Meta": entries}]});
     let document = JobDocument::parse(job.clone()).unwrap();
@@ -149,7 +151,7 @@ fn entries_that_were_written_by_hand_stay_as_they_are() {
             dependency("c", StartCondition::Healthy),
         ],
         restart: Some(RestartedExits::Always),
-        mirrors: Some(Err(InvalidMirrorOptions::NoSize)),
+        mirrors: Some(Err(InvalidMirrorOptions::Unknown("x".to_owned()))),
         backup: Some(BackupMethod::Pause),
         ..GroupFields::of_json(&json!({}))
     };
@@ -196,7 +198,6 @@ fn mirrored_volumes_have_defaults_and_limits() {
         ]
     );
     for (entry, reason) in [
-        ("db copies=2", "needs a size"),
         ("db size=10", "give it a unit"),
         ("db size=99999999999999999999t", "is not one of"),
         ("db size=1g copies=1", "copies is 1"),

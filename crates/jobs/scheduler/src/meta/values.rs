@@ -184,6 +184,9 @@ fn mirror_options<'a>(words: impl Iterator<Item = &'a str>) -> Result<MirrorOpti
 impl fmt::Display for MirrorOptions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (size_mib, copies, min_copies) = (self.size_bytes >> 20, self.copies, self.min_copies);
-        write!(f, "size={size_mib}MiB copies={copies} min_copies={min_copies}")
+        if !self.is_thin() {
+            write!(f, "size={size_mib}MiB ")?;
+        }
+        write!(f, "copies={copies} min_copies={min_copies}")
     }
 }

@@ -145,14 +145,20 @@ impl WorkState {
             if self.mirrors_of(job, group, 0).is_empty() {
                 continue;
             }
-            if let Some(refusal) = self.failover_refusal(job, group) {
+            if group.meta.valid_mirrors().any(|(_, options)| options.is_thin()) {
+                self.require_finished_upgrade("a mirrored volume without a size")?;
+            }
+            if let Some(refusal) = self
+                .failover_refusal(job, group)
+                .filter(|_| self.must_fail_over(job, group))
+            {
                 return Err(WorkRefused::Invalid(refusal));
             }
             for index in indexes_of(group) {
                 for (name, options) in self.mirrors_of(job, group, index) {
                     match self.mirror_named(&job.namespace, &name).cloned() {
                         Some(mirror) => self.change_options((*mirror).clone(), options)?,
-                        None if new.contains(&name) => {}
+                        None if new.contains(&name) || group.declared_mirror(&name, index).is_none() => {}
                         None => {
                             self.check_new_mirror(job, &name, options)?;
                             new.insert(name);
@@ -165,6 +171,15 @@ impl WorkState {
             return Err(WorkRefused::Invalid(too_many_mirrors()));
         }
         Ok(())
+    }
+
+    /// Returns false if a group has only thin volumes for which it does not ask, and can mount them. The switch refuses no file.
+    fn must_fail_over(&self, job: &JobSpec, group: &TaskGroup) -> bool {
+        let has_sized = self
+            .mirrors_of(job, group, 0)
+            .values()
+            .any(|options| !options.is_thin());
+        has_sized || group.meta.mirrors.is_some() || job.is_per_node(&group.name)
     }
 
     /// Returns the reason why a group with a mirrored volume could not start on another node.
@@ -186,7 +201,11 @@ impl WorkState {
         let of_image = self.volumes_in(&job.namespace).find(|volume| {
             let owner = volume.image.as_ref().filter(|owner| !owner.is_kept_copy());
             let is_own = volume.job == job.id && owner.is_some_and(|owner| owner.group == *service);
-            is_own && volume.status == VolumeStatus::Active && keeps_image_volumes(job, group)
+            is_own
+                && !names.contains_key(&volume.key.name)
+                && !volume.is_mirrored()
+                && volume.status == VolumeStatus::Active
+                && keeps_image_volumes(job, group)
         })?;
         Some(format!(
             "{service:?} has the volume {:?} of its image, which is not mirrored and would keep it on a dead machine; give \
@@ -256,8 +275,13 @@ impl WorkState {
         Ok(())
     }
 
-    fn change_options(&mut self, mut mirror: MirroredVolume, options: MirrorOptions) -> Result<(), WorkRefused> {
+    fn change_options(&mut self, mut mirror: MirroredVolume, mut options: MirrorOptions) -> Result<(), WorkRefused> {
         let (name, old) = (mirror.volume.name.clone(), mirror.options);
+        if options.is_thin() {
+            // A volume that has a size keeps it.
+            options.size_bytes = old.size_bytes;
+        }
+        mirror.wants_third_copy &= options == old;
         if options.size_bytes < old.size_bytes.min(mirror.record.size_bytes) {
             return Err(WorkRefused::Invalid(format!(
                 "the volume {name:?} has {}, and cannot shrink to {}; to get a smaller one, export it and import it \
@@ -266,7 +290,7 @@ impl WorkState {
                 byte_size(options.size_bytes)
             )));
         }
-        if options.size_bytes > mirror.record.wanted_size_bytes {
+        if options.size_bytes > mirror.reserved_bytes() {
             self.grow_mirror(&mut mirror, options.size_bytes)?;
         }
         if options.copies > old.copies {
@@ -279,7 +303,7 @@ impl WorkState {
     }
 
     /// Returns the nodes that could run a group and have copies.
-    fn failover_nodes(&self, version: &Arc<JobVersion>, position: usize) -> Vec<WorkId> {
+    pub(super) fn failover_nodes(&self, version: &Arc<JobVersion>, position: usize) -> Vec<WorkId> {
         // A ranking draws from the state's random numbers.
         let mut ranking = NodeRanking::new(&mut self.clone(), Arc::clone(version), position);
         let nodes = self
@@ -320,9 +344,15 @@ impl WorkState {
                      add one, unless its image has a HEALTHCHECK"
                 ));
             }
+            if !self.must_fail_over(job, group) && self.failover_refusal(job, group).is_some() {
+                warnings.insert(format!(
+                    "{service:?} no longer survives the loss of its node: beside its mirrored volumes, it has data that only \
+                     that node has"
+                ));
+            }
             let declared = group.declared_mirrors_of(0);
             for (name, options) in &mirrors {
-                if !declared.contains_key(name) {
+                if !declared.contains_key(name) && !options.is_thin() {
                     warnings.insert(format!(
                         "the volume {name:?} stays mirrored, although {service:?} does not ask for that; to make it ordinary, \
                          run: revoada volume unmirror {}",
@@ -340,11 +370,12 @@ impl WorkState {
         warnings.into_iter().collect()
     }
 
-    /// Returns the groups of a job that ask for mirrored volumes, and would keep the volumes of their images too.
+    /// Returns the groups of a job that may get mirrored volumes, and would keep the volumes of their images too.
     pub fn image_inspections(&self, version: &Arc<JobVersion>) -> Vec<ImageInspection> {
         let job = &version.job;
         let groups = job.task_groups.iter().enumerate();
-        let groups = groups.filter(|(_, group)| group.meta.mirrors.is_some() && keeps_image_volumes(job, group));
+        let may_be_mirrored = |group: &TaskGroup| group.meta.mirrors.is_some() || self.switch_covers(job, group);
+        let groups = groups.filter(|(_, group)| may_be_mirrored(group) && keeps_image_volumes(job, group));
         let inspections = groups.filter_map(|(position, group)| {
             let mut nodes = self.failover_nodes(version, position);
             nodes.retain(|node| self.is_node_ready(*node));

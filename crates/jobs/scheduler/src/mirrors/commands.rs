@@ -43,6 +43,8 @@ impl WorkState {
                 }
             }
             MirrorCommand::AcceptLoss { volume, from } => self.accept_loss(self.mirror_to_change(&volume)?, from)?,
+            MirrorCommand::Switch(is_enabled) => self.set_mirror_switch(is_enabled)?,
+            MirrorCommand::Convert(conversion) => self.convert_existing(&conversion)?,
             MirrorCommand::AcceptRemoval(node) => {
                 for mirror in Vec::from_iter(self.live_mirrors().cloned()) {
                     let mut mirror = (*mirror).clone();
@@ -68,6 +70,11 @@ impl WorkState {
             let (name, size) = (&mirror.volume.name, byte_size(size_bytes));
             WorkRefused::Invalid(format!("the volume {name:?} cannot get the size {size}: {reason}"))
         };
+        if mirror.options.is_thin() {
+            return Err(refused(
+                "it has no size, and uses what its files use; `revoada volume unmirror` makes it ordinary".to_owned(),
+            ));
+        }
         let size_bytes = MirrorOptions::checked_size(size_bytes).map_err(|error| refused(error.to_string()))?;
         let more_bytes = size_bytes.saturating_sub(mirror.record.wanted_size_bytes);
         for node in mirror.served().filter_map(|(_, copy)| self.member_node(copy.node)) {

@@ -7,6 +7,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use revoada_mirror::PROMISE_MS_DEFAULT;
+
 use super::admission::{indexes_of, mirror_count_refusal};
 use crate::volumes::data_claims::NAMED_VOLUME;
 use crate::{
@@ -56,7 +58,11 @@ impl WorkState {
                 if has_files && !original.is_mirrored() && self.is_node_ready(original.key.node) {
                     planned.push(PlannedConversion {
                         original: Arc::clone(original),
-                        size_bytes: options.size_bytes,
+                        size_bytes: if options.is_thin() {
+                            self.thin_size_bytes()
+                        } else {
+                            options.size_bytes
+                        },
                     });
                 }
             }
@@ -81,7 +87,10 @@ impl WorkState {
             .cloned();
         drop(named);
         let grown_bytes = original.as_ref().and_then(|original| original.grown_mirror_bytes);
-        let size_bytes = options.size_bytes.max(grown_bytes.unwrap_or(0));
+        let record = match options.is_thin() {
+            true => MirrorRecord::new_thin(id, self.thin_size_bytes(), options.min_copies, PROMISE_MS_DEFAULT),
+            false => MirrorRecord::new(id, options.size_bytes.max(grown_bytes.unwrap_or(0)), options.min_copies),
+        };
         let conversion = original.map(|original| VolumeConversion {
             original: key_aside(&original.key, id),
             former_users: self.allocations_using(&original).iter().map(|one| one.id).collect(),
@@ -92,7 +101,7 @@ impl WorkState {
         let mut mirror = MirroredVolume {
             volume,
             options,
-            record: MirrorRecord::new(id, size_bytes, options.min_copies),
+            record,
             conversion,
             cluster_epoch: self.memory.mirrors.cluster_epoch,
             ..MirroredVolume::default()
@@ -185,7 +194,9 @@ impl WorkState {
 
     /// Returns true if a stored job or a PersistentVolume asks for a volume to be mirrored.
     fn is_asked_for(&self, volume: &NamespacedName) -> bool {
-        self.get::<crate::BoundVolume>(volume).is_some() || self.job_that_asks_for(volume).is_some()
+        self.get::<crate::BoundVolume>(volume).is_some()
+            || self.job_that_asks_for(volume).is_some()
+            || self.switch_converts(volume)
     }
 
     /// Returns a stored job that asks for a volume to be mirrored.

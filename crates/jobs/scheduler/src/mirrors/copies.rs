@@ -9,7 +9,7 @@ use std::time::Duration;
 use revoada_core::text::byte_size;
 use revoada_mirror::COPIES_MAX;
 
-use crate::limits::MIRROR_COPY_ABSENCE_MAX;
+use crate::limits::{MIRROR_BYTES_MAX, MIRROR_BYTES_MIN, MIRROR_COPY_ABSENCE_MAX};
 use crate::placement::ranking::NodeRanking;
 use crate::{
     Allocation, CopyDuty, CopyId, JobVersion, MIRROR_KEY_ATTRIBUTE, MIRROR_PROBLEM_ATTRIBUTE, MIRROR_ROOM_ATTRIBUTE,
@@ -65,10 +65,23 @@ impl WorkState {
         let room = node.fingerprint.attributes.get(MIRROR_ROOM_ATTRIBUTE);
         let reserved = self.all::<MirroredVolume>().map(|mirror| {
             let is_there = |copy: &&PlacedCopy| copy.node == node.id && copy.duty != CopyDuty::Delete;
-            mirror.copies.values().filter(is_there).count() as u64 * mirror.record.wanted_size_bytes
+            mirror.copies.values().filter(is_there).count() as u64 * mirror.reserved_bytes()
         });
         let room: u64 = room.and_then(|room| room.parse().ok()).unwrap_or(0);
         room.saturating_sub(reserved.sum())
+    }
+
+    /// Returns the size of the file system of a new thin volume: that of the largest disk that could get a copy.
+    pub(super) fn thin_size_bytes(&self) -> u64 {
+        let nodes = self.all::<WorkNode>().filter(|node| unfit_reason(node).is_none());
+        let rooms = nodes.filter_map(|node| {
+            node.fingerprint
+                .attributes
+                .get(MIRROR_ROOM_ATTRIBUTE)?
+                .parse::<u64>()
+                .ok()
+        });
+        rooms.max().unwrap_or(0).clamp(MIRROR_BYTES_MIN, MIRROR_BYTES_MAX)
     }
 
     /// Returns the reason why a node cannot get copies of this size, as a clause after its name. A trial that still runs
@@ -157,6 +170,10 @@ impl WorkState {
         if mirror.record.recovering {
             return;
         }
+        // The third copy must not be the replacement of one that is absent.
+        if mirror.wants_third_copy && !self.is_degraded(mirror) && self.node_for_copy(mirror).is_some() {
+            (mirror.options.copies, mirror.wants_third_copy) = (3, false);
+        }
         let wanted = mirror.options.copies as usize;
         let has_source = !mirror.record.formatted || self.usable_copies(mirror).next().is_some();
         if has_source && mirror.served().count() - given_up.len() < wanted {
@@ -227,7 +244,7 @@ impl WorkState {
         let is_free = |node: &&Arc<WorkNode>| {
             node.is_open()
                 && mirror.copy_on(node.id).is_none()
-                && self.present_obstacle(node, mirror.record.wanted_size_bytes).is_none()
+                && self.present_obstacle(node, mirror.reserved_bytes()).is_none()
         };
         let nodes: Vec<_> = self.all::<WorkNode>().filter(is_free).cloned().collect();
         if nodes.len() <= 1 {

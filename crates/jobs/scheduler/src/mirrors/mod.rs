@@ -27,6 +27,8 @@ mod replacement;
 mod reports;
 mod room;
 pub(crate) mod summary;
+pub(crate) mod switch;
+pub(crate) mod switch_plan;
 mod unmirroring;
 mod upgrade;
 mod views;
@@ -74,6 +76,15 @@ impl MirroredVolume {
     fn served(&self) -> impl Iterator<Item = (CopyId, &PlacedCopy)> {
         let copies = self.copies.iter().filter(|(_, copy)| copy.duty == CopyDuty::Serve);
         copies.map(|(id, copy)| (*id, copy))
+    }
+
+    /// Returns the space that each copy reserves.
+    fn reserved_bytes(&self) -> u64 {
+        if self.options.is_thin() {
+            0
+        } else {
+            self.record.wanted_size_bytes
+        }
     }
 
     fn copy_on(&self, node: WorkId) -> Option<CopyId> {
@@ -160,8 +171,9 @@ impl WorkState {
     /// Returns the mirrored volumes that an instance mounts, with their options. They need not exist yet. A volume that is
     /// mirrored stays so for a group that does not ask for it: that group would otherwise start on an empty folder.
     fn mirrors_of(&self, job: &JobSpec, group: &TaskGroup, index: u32) -> BTreeMap<String, MirrorOptions> {
+        let mut all = self.switched_mirrors_of(job, group, index);
         if self.all::<MirroredVolume>().len() == 0 && group.meta.mirrors.is_none() {
-            return BTreeMap::new();
+            return all;
         }
         let declared = group.declared_mirrors_of(index);
         let with_options = |entry: String| {
@@ -169,7 +181,8 @@ impl WorkState {
             let present = || Some(self.mirror_named(&job.namespace, name)?.options);
             Some((name.to_owned(), declared.get(name).copied().or_else(present)?))
         };
-        volumes_of(group, index).into_iter().filter_map(with_options).collect()
+        all.extend(volumes_of(group, index).into_iter().filter_map(with_options));
+        all
     }
 
     /// Returns true if an instance must never run twice.
@@ -244,6 +257,7 @@ impl WorkState {
         self.record_found_mirrors();
         self.advance_holders();
         self.advance_replacements();
+        self.advance_switch();
         for id in Vec::from_iter(self.all::<MirroredVolume>().map(|mirror| mirror.record.id)) {
             for _ in 0..ROUNDS_MAX {
                 let mirror = self.get::<MirroredVolume>(&id).map(|mirror| (**mirror).clone());

@@ -12,7 +12,7 @@ const SIZE_STEP_BYTES: u64 = 1 << 20;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MirrorOptions {
-    /// The size of its file system, which each copy reserves.
+    /// The size of its file system, which each copy reserves; 0 for a thin volume.
     pub size_bytes: u64,
     /// The number of copies that the cluster keeps.
     pub copies: u32,
@@ -24,8 +24,6 @@ pub struct MirrorOptions {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe them")]
 pub enum InvalidMirrorOptions {
-    #[error("a mirrored volume needs a size, such as 10GiB")]
-    NoSize,
     #[error(
         "the size {} is not between {} and {}; give it a unit, as in 10GiB",
         byte_size(*.0), byte_size(MIRROR_BYTES_MIN), byte_size(MIRROR_BYTES_MAX)
@@ -61,16 +59,16 @@ pub fn parse_volume_size(text: &str) -> Option<u64> {
 }
 
 impl MirrorOptions {
-    /// Checks options, and fills in the defaults: two copies, of which one is enough.
+    /// Checks options, and fills in the defaults: a thin volume with two copies, of which one is enough.
     ///
     /// # Errors
-    /// The size is missing, or a number is out of its range.
+    /// A number is out of its range.
     pub fn validate(
         size_bytes: Option<u64>,
         copies: Option<u32>,
         min_copies: Option<u32>,
     ) -> Result<Self, InvalidMirrorOptions> {
-        let size_bytes = Self::checked_size(size_bytes.ok_or(InvalidMirrorOptions::NoSize)?)?;
+        let size_bytes = size_bytes.map_or(Ok(0), Self::checked_size)?;
         let (copies, min_copies) = (copies.unwrap_or(2), min_copies.unwrap_or(1));
         if !(2..=MIRROR_COPIES_MAX).contains(&copies) {
             return Err(InvalidMirrorOptions::Copies(copies));
@@ -83,6 +81,11 @@ impl MirrorOptions {
             copies,
             min_copies,
         })
+    }
+
+    /// Returns true if the volume has no size: its copies are sparse, and reserve nothing.
+    pub const fn is_thin(&self) -> bool {
+        self.size_bytes == 0
     }
 
     /// Rounds a size up to whole mebibytes.

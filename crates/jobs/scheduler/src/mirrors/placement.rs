@@ -178,7 +178,15 @@ impl WorkState {
                 .mirror_named(&job.namespace, &name)
                 .map(|mirror| (**mirror).clone());
             let volume = NamespacedName::new(&job.namespace, name);
-            let mut mirror = present.unwrap_or_else(|| self.new_mirror(volume, options, allocation.node));
+            let mut mirror = present.unwrap_or_else(|| {
+                let wish = self.wish_for(job, group, allocation.index, &volume.name).cloned();
+                let new = self.new_mirror(volume, options, allocation.node);
+                MirroredVolume {
+                    owner: wish.as_ref().and_then(|wish| wish.owner_for(allocation)),
+                    wants_third_copy: wish.is_some() && group.meta.copies.is_none(),
+                    ..new
+                }
+            });
             if let Some(conversion) = &mut mirror.conversion {
                 conversion.former_users.remove(&allocation.id);
             }

@@ -54,6 +54,12 @@ pub struct MirroredVolume {
     pub indexes: RecordIndexes,
     /// The options that a job has given it last. `volume grow` may have made it larger.
     pub options: MirrorOptions,
+    /// The instance whose image declares it; none for a volume that jobs name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub owner: Option<crate::VolumeOwner>,
+    /// It gets a third copy as soon as a node can have one.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub wants_third_copy: bool,
     /// The state of the protocol, which changes only by its own methods.
     pub record: MirrorRecord,
     /// Every copy that a node may have, also those that the protocol has retired.
@@ -230,6 +236,9 @@ pub struct CopyLabel {
     pub volume: NamespacedName,
     /// Its options.
     pub options: MirrorOptions,
+    /// The instance whose image declares it; none for a volume that jobs name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub owner: Option<crate::VolumeOwner>,
     /// The engine's name of the ordinary volume that it has replaced, and that is stale since.
     pub converted_from: Option<String>,
     /// As [`MirroredVolume::chosen_ns`]. A copy with an earlier time than another one was given up.
@@ -333,6 +342,10 @@ pub enum MirrorCommand {
         /// The node of that copy; by default the one with the newest state.
         from: Option<WorkId>,
     },
+    /// Switches the mirroring of new volumes on or off.
+    Switch(bool),
+    /// Stops the users of ordinary volumes, and mirrors those. They are a [`PendingConversion`](crate::PendingConversion).
+    Convert(crate::PendingConversion),
     /// Allows the removal of a node for a while, although it has the last copies in sync.
     AcceptRemoval(WorkId),
 }

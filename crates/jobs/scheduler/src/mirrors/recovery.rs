@@ -236,6 +236,7 @@ impl WorkState {
                 self.distrust(MirroredVolume {
                     volume,
                     options: label.options,
+                    owner: label.owner.clone(),
                     converted_from: label.converted_from.clone(),
                     record,
                     copies: [(*id, placed)].into(),

@@ -29,7 +29,7 @@ impl WorkState {
             return Err(refused(&reason));
         }
         if mirror.copy_on(to).is_none() {
-            if let Some(obstacle) = self.copy_obstacle(&node, mirror.record.wanted_size_bytes) {
+            if let Some(obstacle) = self.copy_obstacle(&node, mirror.reserved_bytes()) {
                 return Err(refused(&format!("{} {obstacle}", node.name)));
             }
             (self.add_copy(mirror, &node)).ok_or_else(|| refused("it has too many copies"))?;

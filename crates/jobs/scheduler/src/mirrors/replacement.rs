@@ -86,7 +86,7 @@ impl WorkState {
     pub(crate) fn successor_obstacle(&self, transfer: &VolumeTransfer) -> Option<String> {
         let old = self.mirror_named(&transfer.volume.namespace, &transfer.volume.name);
         let old = old.filter(|_| !transfer.precedes_snapshot && !transfer.unmirrors())?;
-        let obstacle = self.copy_obstacle(self.member_node(transfer.target.node)?, old.record.wanted_size_bytes)?;
+        let obstacle = self.copy_obstacle(self.member_node(transfer.target.node)?, old.reserved_bytes())?;
         Some(format!(
             "the mirrored volume {:?} keeps its copies until a new one is filled, and {} {obstacle}; make room there, or \
              choose another node: with --to for a restore, or else with `revoada volume move {} --to NODE`",
@@ -129,7 +129,7 @@ impl WorkState {
         });
         // The other nodes need no room for more copies before the former ones are deleted.
         let options = MirrorOptions {
-            size_bytes,
+            size_bytes: old.reserved_bytes(),
             copies: 1,
             min_copies: 1,
         };
@@ -190,11 +190,13 @@ impl WorkState {
         let mut new = MirroredVolume {
             volume: old.volume.clone(),
             options: old.options,
+            owner: old.owner.clone(),
+            wants_third_copy: old.wants_third_copy,
             ..MirroredVolume::clone(&successor)
         };
         new.record.set_min_copies(old.options.min_copies);
-        // The volume may have grown meanwhile.
-        let _ = new.record.grow(old.record.wanted_size_bytes);
+        // The volume may have grown meanwhile. A thin one reserves nothing, and stays as it is.
+        let _ = new.record.grow(old.reserved_bytes());
         if let Some(conversion) = &mut new.conversion {
             conversion.original = key_aside(&key, new.record.id);
         }

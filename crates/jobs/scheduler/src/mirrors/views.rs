@@ -39,6 +39,7 @@ impl WorkState {
             label: CopyLabel {
                 volume: mirror.volume.clone(),
                 options: mirror.options,
+                owner: mirror.owner.clone(),
                 converted_from: mirror.converted_from.clone(),
                 chosen_ns: mirror.chosen_ns,
                 // A record that may be old must not overwrite what the copy knows.
@@ -166,7 +167,7 @@ impl WorkState {
             let lacking = (mirror.options.copies as usize).checked_sub(mirror.served().count());
             let nodes = self.all::<WorkNode>().filter(|node| mirror.copy_on(node.id).is_none());
             let reasons = nodes.take(8).map(|node| {
-                let obstacle = self.present_obstacle(node, mirror.record.wanted_size_bytes);
+                let obstacle = self.present_obstacle(node, mirror.reserved_bytes());
                 format!("{} {}", node.name, obstacle.as_deref().unwrap_or("takes no work"))
             });
             let reasons = enumerated(&Vec::from_iter(reasons));
@@ -177,7 +178,7 @@ impl WorkState {
                     "more copy",
                     "more copies"
                 ),
-                byte_size(mirror.record.wanted_size_bytes),
+                byte_size(mirror.reserved_bytes()),
                 if reasons.is_empty() { "" } else { ": " }
             ))
         };

@@ -120,6 +120,8 @@ impl WorkState {
         let original = (mirror.conversion.as_ref()).and_then(|one| self.get::<VolumeRecord>(&one.original));
         let old = old.map(Arc::unwrap_or_clone).unwrap_or_else(|| VolumeRecord {
             create_ns: self.now_ns(),
+            job: mirror.owner.as_ref().map(|owner| owner.job.clone()).unwrap_or_default(),
+            image: mirror.owner.as_ref().and_then(|owner| owner.image.clone()),
             backup_ns: original.and_then(|original| original.backup_ns),
             ..VolumeRecord::default()
         });

@@ -416,7 +416,8 @@ impl WorkState {
             return;
         };
         let mirror = self.mirror_of(&old).filter(|_| !self.is_upgrading());
-        let grown = mirror.filter(|mirror| mirror.record.wanted_size_bytes > mirror.options.size_bytes);
+        let grown = mirror
+            .filter(|mirror| !mirror.options.is_thin() && mirror.record.wanted_size_bytes > mirror.options.size_bytes);
         let grown_mirror_bytes = grown
             .map(|mirror| mirror.record.wanted_size_bytes)
             .or(old.grown_mirror_bytes);

@@ -55,7 +55,7 @@ fn is_on(copies: &VolumeCopies, node: WorkId) -> bool {
 }
 
 /// Returns true if a group has a mount at this folder, which takes the place of the volume of its image.
-fn covers(group: &TaskGroup, folder: &str) -> bool {
+pub(crate) fn covers(group: &TaskGroup, folder: &str) -> bool {
     group.tasks.iter().any(|task| {
         let mounts = items(&task.config, "mount").filter_map(|mount| mount["target"].as_str());
         let binds = items(&task.config, "volumes").filter_map(|bind| bind.as_str()?.split(':').nth(1));

@@ -113,16 +113,15 @@ pub struct ImageFolder {
 impl ImageFolder {
     /// Returns the name of its volume. Each replica has its own, and a job of the same name finds it again.
     pub fn volume_name(&self, of: &Allocation) -> String {
-        let (job, group) = (&of.job.name, &of.group);
-        let digest = blake3::hash(
-            [job, group, &self.task, &self.folder]
-                .map(String::as_str)
-                .join("\0")
-                .as_bytes(),
-        );
+        self.volume_name_in(&of.job.name, &of.group, of.index)
+    }
+
+    /// The same for an index, or for the variable that stands for it.
+    pub(crate) fn volume_name_in(&self, job: &str, group: &str, index: impl std::fmt::Display) -> String {
+        let digest = blake3::hash([job, group, &self.task, &self.folder].join("\0").as_bytes());
         let last = self.folder.rsplit('/').next().unwrap_or_default();
         let last: String = last.chars().filter(char::is_ascii_alphanumeric).take(24).collect();
-        format!("{job}_{group}_{last}_{}_{}", &digest.to_hex()[..8], of.index)
+        format!("{job}_{group}_{last}_{}_{index}", &digest.to_hex()[..8])
     }
 
     /// Returns the name from which the engine's name of its volume is made, in the job with this `CreateIndex`.

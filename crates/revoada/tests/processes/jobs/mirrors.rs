@@ -3,6 +3,7 @@
 mod replacement;
 mod shared;
 mod survival;
+mod switch;
 
 use std::fs;
 use std::io::Read as _;

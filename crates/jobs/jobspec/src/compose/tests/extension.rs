@@ -70,3 +70,16 @@ fn a_service_asks_to_be_exclusive_also_in_the_network_of_another() {
         assert!(empty().problems(&service(own)).contains("x-revoada.exclusiv"), "{own}");
     }
 }
+
+#[test]
+fn copies_count_for_a_volume_or_for_all_new_ones_and_one_opts_out() {
+    let volumes = "volumes: {a: {x-revoada: {copies: 1}}, b: {x-revoada: {copies: 4}}}\nx-revoada: {copies: 3}";
+    let job = empty().admit(&(service("volumes: ['a:/a', 'b:/b']") + volumes)).job;
+    let group = &job.task_groups[0];
+    assert_eq!(
+        (group.meta.copies, &group.meta.ordinary_volumes),
+        (Some(3), &vec!["myshop_a".to_owned()])
+    );
+    let options = group.declared_mirror("myshop_b", 0).unwrap();
+    assert!(options.is_thin() && options.copies == 4);
+}

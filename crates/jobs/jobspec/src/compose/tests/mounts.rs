@@ -175,7 +175,7 @@ fn a_mirrored_volume_is_named_in_the_groups_that_mount_it() {
         [Some("myshop_db size=10240MiB copies=3 min_copies=1"), None]
     );
     for (options, reason) in [
-        ("{copies: 2}", "volumes.db.x-revoada: a mirrored volume needs a size"),
+        ("{copies: 9}", "volumes.db.x-revoada: copies is 9"),
         ("{size: big}", "volumes.db.x-revoada.size: \"big\" is not a size"),
         ("{size: 1g, copys: 2}", "volumes.db.x-revoada.copys: is an unknown key"),
         ("{size: 1g, min_copies: 3}", "volumes.db.x-revoada: min_copies is 3"),

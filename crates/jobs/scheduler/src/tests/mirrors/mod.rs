@@ -12,6 +12,7 @@ mod promises;
 mod replacements;
 mod room;
 mod shared;
+mod switch;
 mod trials;
 mod unmirroring;
 mod writers;

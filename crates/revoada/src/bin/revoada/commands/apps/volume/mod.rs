@@ -9,6 +9,7 @@ pub mod import;
 pub mod left_behind;
 mod list;
 pub mod mirror;
+mod mirror_switch;
 mod restore;
 pub mod transfer;
 mod unmirror;
@@ -36,6 +37,7 @@ Examples:
   revoada volume move shop_db --to node-2
   revoada volume restore shop_db --at 2h --as shop_db_old
   revoada volume cancel shop_db
+  revoada volume mirror enable
   revoada volume grow shop_db --size 20GiB
   revoada volume recover shop_db --accept-loss
   revoada volume upgrade shop_db
@@ -68,6 +70,9 @@ pub enum VolumeSubcommand {
     Restore(restore::VolumeRestoreArguments),
     /// Ends a move, import or restore, and keeps the volume as it was
     Cancel(NamedVolume),
+    /// Mirrors all new volumes of the cluster, or stops that
+    #[command(subcommand)]
+    Mirror(mirror_switch::SwitchSubcommand),
     /// Enlarges a mirrored volume
     Grow(mirror::GrowArguments),
     /// Switches a mirrored volume of 0.8.0 to the fast failover
@@ -160,6 +165,7 @@ pub async fn run(context: &CommandContext, arguments: VolumeArguments) -> Comman
         VolumeSubcommand::Grow(arguments) => mirror::grow(context, &arguments).await.map(|()| CommandExit::Done),
         VolumeSubcommand::Upgrade(arguments) => mirror::upgrade(context, &arguments).await.map(|()| CommandExit::Done),
         VolumeSubcommand::Recover(arguments) => mirror::recover(context, &arguments).await.map(|()| CommandExit::Done),
+        VolumeSubcommand::Mirror(what) => mirror_switch::run(context, &what).await.map(|()| CommandExit::Done),
         VolumeSubcommand::Unmirror(arguments) => unmirror::run(context, &arguments).await,
         VolumeSubcommand::Delete(arguments) => delete::run(context, &arguments).await,
         VolumeSubcommand::Adopt(arguments) => adopt::run(context, &arguments).await,
