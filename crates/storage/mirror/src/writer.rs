@@ -302,9 +302,9 @@ impl Writer {
                 }
             }
             (WriterStep::Read(link), DiskAnswer::Data(data)) => {
-                self.pace.charge(now_ms, data.len() as u64, settings.repair_bytes_per_s);
                 if let Some(stream) = self.stream_on(link) {
-                    stream.repair(local, data.clone());
+                    let sent_bytes = stream.repair(local, data.clone());
+                    self.pace.charge(now_ms, sent_bytes, settings.repair_bytes_per_s);
                 }
             }
             (WriterStep::Hashed(link, _) | WriterStep::Read(link), _) => self.disconnected(local, link),

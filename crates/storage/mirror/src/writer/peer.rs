@@ -122,18 +122,20 @@ impl Stream {
             && self.unanswered_bytes < 2 * local.settings.window_bytes
     }
 
-    /// Sends a range that the writer's disk has read.
-    pub fn repair(&mut self, local: &mut LocalCopy, data: Bytes) {
-        if let Some(extent) = self.resync.as_mut().and_then(Resync::finish_read) {
-            let writes = if local.record.is_thin {
+    /// Sends a range that the writer's disk has read. Returns the bytes that are not holes.
+    pub fn repair(&mut self, local: &mut LocalCopy, data: Bytes) -> u64 {
+        let writes = match self.resync.as_mut().and_then(Resync::finish_read) {
+            None => Vec::new(),
+            Some(extent) if local.record.is_thin => {
                 ImageWrite::sparse(extent.offset, &data, local.settings.range_bytes)
-            } else {
-                vec![ImageWrite::of_data(extent.offset, data)]
-            };
-            for write in writes {
-                self.send_data(local, write.extent().length, Message::Repair(write));
             }
+            Some(extent) => vec![ImageWrite::of_data(extent.offset, data)],
+        };
+        let sent_bytes = writes.iter().map(|write| write.data.len() as u64).sum();
+        for write in writes {
+            self.send_data(local, write.extent().length, Message::Repair(write));
         }
+        sent_bytes
     }
 }
 
