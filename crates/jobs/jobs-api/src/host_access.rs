@@ -36,7 +36,7 @@ impl StartedJob {
     fn of(state: &WorkState, job: &JobSpec, explanation: &'static str) -> Self {
         let mut options = host_options(job);
         if state.has_ingress() {
-            options.extend(revoada_scheduler::routes_of_job(job).host_options());
+            options.extend(state.routes_at_deploy(job).host_options());
         }
         Self {
             job: job.key(),

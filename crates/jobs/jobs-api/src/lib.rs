@@ -17,6 +17,7 @@ mod host_paths;
 mod image_access;
 mod limits;
 mod machine_checks;
+mod middlewares;
 mod network;
 mod nomad;
 mod permission;

@@ -7,7 +7,7 @@ use axum::response::Response;
 use revoada_core::resource::Resource;
 use revoada_jobs_api::{JobsCluster, WorkFailure};
 use revoada_scheduler::{
-    AppliedIngress, DEFAULT_NAMESPACE, IngressCommand, NamespacedName, WorkCommand, WorkRefused, WorkState,
+    AppliedIngress, DEFAULT_NAMESPACE, IngressCommand, NamespacedName, RouteChecks, WorkCommand, WorkRefused, WorkState,
 };
 use revoada_system::task;
 use serde::{Deserialize, Serialize};
@@ -25,6 +25,9 @@ pub(crate) struct IngressSubmission {
     pub ingress: AppliedIngress,
     /// The leader only says whether it would accept it.
     pub is_trial: bool,
+    /// It returns to an earlier version, which may have closed routes.
+    #[serde(default)]
+    pub is_rollback: bool,
 }
 
 impl IngressSubmission {
@@ -46,6 +49,7 @@ impl IngressSubmission {
                 document: Arc::new(json!({"metadata": {"annotations": annotations}, "spec": content["spec"]})),
             },
             is_trial: true,
+            is_rollback: false,
         })
     }
 
@@ -54,15 +58,24 @@ impl IngressSubmission {
         let read = read_json(body)
             .await
             .map_err(|error| WorkRefused::Invalid(error.to_string()));
-        let Self { key, ingress, is_trial } = read?;
-        let command = WorkCommand::Ingress(IngressCommand::PutIngress(key, ingress));
-        match is_trial {
-            true => {
-                let (mut trial, now_ns) = (WorkState::clone(&*cluster.newest().await?), cluster.now_ns());
-                task::blocking(move || trial.execute(command, now_ns)).await?
-            }
-            false => cluster.execute(command).await?,
-        };
+        let Self {
+            key,
+            ingress,
+            is_trial,
+            is_rollback,
+        } = read?;
+        if is_trial {
+            let (trial, now_ns) = (WorkState::clone(&*cluster.newest().await?), cluster.now_ns());
+            let checks = if is_rollback {
+                RouteChecks::None
+            } else {
+                RouteChecks::All
+            };
+            task::blocking(move || trial.try_ingress(&key, ingress, checks, now_ns)).await?;
+        } else {
+            let command = WorkCommand::Ingress(IngressCommand::PutIngress(key, ingress));
+            cluster.execute(command).await?;
+        }
         Ok(Response::default())
     }
 }

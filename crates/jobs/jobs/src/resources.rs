@@ -13,7 +13,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use revoada_core::FeatureLevel;
 use revoada_core::access::{AccessRequest, AccessSubject, AccessVerb, GROUP, HOST_ACCESS};
-use revoada_core::resource::{KindSelector, Resource, ResourceRef};
+use revoada_core::resource::{KindSelector, Resource, ResourceRef, stored};
 use revoada_core::versions::{Authorship, RecordedVersion};
 use revoada_jobspec::{JobTarget, PodJob, ReferencedDocuments, admit_job, host_options, job_of_resource, runs_as_job};
 use revoada_scheduler::{JobDocument, JobResource};
@@ -57,6 +57,7 @@ impl ResourceVersions for RunningVersions {
     fn backend_of(&self, author: &Arc<str>, subject: AccessSubject<'_>) -> Arc<dyn StoreBackend> {
         Arc::new(RunningBackend {
             inner: self.versions.backend_of(author, subject),
+            versions: self.versions.clone(),
             author: author.clone(),
             host_access: HostAccess::of(subject),
             settings: self.settings.clone(),
@@ -83,6 +84,7 @@ impl ResourceVersions for RunningVersions {
 
 struct RunningBackend {
     inner: Arc<dyn StoreBackend>,
+    versions: Arc<dyn ResourceVersions>,
     author: Arc<str>,
     host_access: HostAccess,
     settings: Arc<LeaderSettings>,
@@ -179,6 +181,14 @@ impl RunningBackend {
             }
         }
         Ok(results)
+    }
+
+    /// Returns true if a resource has the content of one of its earlier versions, as in an undo.
+    fn is_earlier(&self, resource: &Resource) -> bool {
+        let versions = self.versions.versions_of(&resource.reference);
+        let mut earlier =
+            (versions.iter()).filter_map(|one| stored::decode(one.content.as_ref()?, &resource.reference).ok());
+        earlier.any(|earlier| earlier.content == resource.content)
     }
 
     /// Returns an error if the leader would refuse a job.
@@ -337,6 +347,9 @@ impl StoreBackend for RunningBackend {
         let mut ingresses: Vec<_> = ingresses
             .filter_map(|(at, one)| Some((at, IngressSubmission::of(one)?)))
             .collect();
+        for (at, submission) in &mut ingresses {
+            submission.is_rollback = request.if_revision.is_some() && self.is_earlier(&request.resources[*at]);
+        }
         Box::pin(self.service.try_ingresses(&ingresses)).await?;
         ingresses.retain(|_| !request.dry_run);
         let mut secrets = Box::pin(self.try_secrets(&request.resources)).await?;

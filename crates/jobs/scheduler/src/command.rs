@@ -243,6 +243,8 @@ pub struct JobRegistration {
     pub resource: Option<JobResource>,
     /// The user has the permission for host access in its namespace, which some routes need.
     pub has_host_access: bool,
+    /// The refusals that protect working routes.
+    pub route_checks: super::RouteChecks,
     /// The answers to [`host_path_questions`](super::WorkState::host_path_questions); none if the nodes were not asked.
     pub host_paths: Option<super::HostPathAnswers>,
     /// The answers to [`image_inspections`](super::WorkState::image_inspections).

@@ -145,6 +145,10 @@ pub(crate) struct SchedulerMemory {
     pub(crate) service_readers: OrdSet<NamespacedName>,
     /// The routes that each owner of a [`crate::RouteRecord`] asks for.
     pub(crate) routes: OrdMap<revoada_routes::RouteOwner, Arc<revoada_routes::RouteSet>>,
+    /// The jobs and files that define middlewares, by namespace.
+    pub(crate) lenders: OrdMap<String, Arc<revoada_routes::MiddlewareLenders>>,
+    /// The middlewares that the routes of each job borrow, if there are any.
+    pub(crate) borrowed: OrdMap<revoada_routes::RouteOwner, Arc<revoada_routes::BorrowedMiddlewares>>,
     /// The name of the declared witness.
     pub(crate) witness: Option<String>,
     pub(crate) draining: OrdSet<WorkId>,

@@ -91,6 +91,8 @@ impl WorkState {
             job,
             // A plan starts nothing.
             has_host_access: true,
+            // The caller decides about these with `try_routes`.
+            route_checks: crate::RouteChecks::None,
             ..JobRegistration::default()
         };
         trial.execute(WorkCommand::Register(registration), now_ns)?;

@@ -42,6 +42,7 @@ pub enum WorkTable {
     Versions = b'v',
     Network = b'w',
     Variables = b'x',
+    MiddlewareFiles = b'y',
 }
 
 /// A record of a table.
@@ -139,6 +140,7 @@ pub struct WorkState {
     written: u64,
     ingress: RecordTable<crate::IngressRecord>,
     routes: RecordTable<crate::RouteRecord>,
+    middleware_files: RecordTable<crate::MiddlewareFile>,
     jobs: RecordTable<JobRecord>,
     versions: RecordTable<JobVersion>,
     evaluations: RecordTable<JobEvaluation>,
@@ -242,6 +244,7 @@ records! {
     PodService: PodServices pod_services, NamespacedName = |service| service.key.clone();
     crate::IngressRecord: Ingress ingress, () = |_settings| ();
     crate::RouteRecord: Routes routes, revoada_routes::RouteOwner = |record| record.owner.clone();
+    crate::MiddlewareFile: MiddlewareFiles middleware_files, NamespacedName = |file| file.key.clone();
     DataClaim: Claims claims, DataClaimKey = |claim| claim.key.clone();
     VolumeRecord: Volumes volumes, VolumeKey = |volume| volume.key.clone(), volumes_by_node by key.node;
     VolumeTransfer: Transfers transfers, WorkId = |transfer| transfer.id;

@@ -16,7 +16,7 @@ use revoada_routes::{
 };
 use revoada_scheduler::{
     Allocation, ClientStatus, IngressRecord, JobVersion, PortProtocol, RouteRecord, WorkId, WorkNode, WorkNodeStatus,
-    WorkState, routes_of_job,
+    WorkState,
 };
 use serde::{Deserialize, Serialize};
 
@@ -197,7 +197,7 @@ impl ViewBuilder<'_> {
             self.former_routes.borrow_mut(),
             (version.job.id.clone(), version.indexes.create),
         );
-        ask(known.entry(key).or_insert_with(|| routes_of_job(&version.job)))
+        ask(known.entry(key).or_insert_with(|| self.state.routes_of(&version.job)))
     }
 
     fn add_route(&mut self, PlannedRoute { owner, route }: &PlannedRoute) {

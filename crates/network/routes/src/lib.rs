@@ -22,7 +22,9 @@ use std::collections::BTreeMap;
 pub use host::{InvalidHost, parse_host};
 pub use plan::*;
 pub use route::*;
+pub use traefik::file::{InvalidMiddlewareFile, is_dynamic_configuration, labels_of_file};
 pub use traefik::several_ports;
+pub use traefik::shared::*;
 pub use x_ports::{InvalidPortEntry, PortEntry};
 
 /// The most routes and ports of one job or Ingress.
@@ -33,6 +35,8 @@ pub const ROUTES_MAX: usize = 2_000;
 pub enum RouteSource<'a> {
     /// The services of one application. They may use each other's middlewares.
     Services(&'a [RoutedService]),
+    /// The same, and they may also borrow middlewares of their namespace.
+    Borrowing(&'a [RoutedService], &'a MiddlewareBorrower<'a>),
     /// A Kubernetes Ingress of `networking.k8s.io/v1`.
     Ingress(&'a serde_json::Value),
 }
@@ -71,8 +75,13 @@ pub fn routes_of(source: RouteSource<'_>) -> RouteSet {
     let mut set = RouteSet::default();
     match source {
         RouteSource::Services(services) => {
+            let (lenders, bindings) = (BTreeMap::new(), BTreeMap::new());
+            let borrower = MiddlewareBorrower::new(&lenders, &bindings, false);
+            return routes_of(RouteSource::Borrowing(services, &borrower));
+        }
+        RouteSource::Borrowing(services, borrower) => {
             services.iter().for_each(|service| x_ports::read(service, &mut set));
-            traefik::read(services, &mut set);
+            traefik::read(services, borrower, &mut set);
             for service in services {
                 x_ports::add_local_name(service, &mut set);
             }

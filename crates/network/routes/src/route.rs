@@ -169,6 +169,8 @@ pub struct AuthServer {
     pub https: bool,
     /// Its certificate is not verified.
     pub skips_verification: bool,
+    /// Another job or a file has defined it, whose author had any permission that it needs.
+    pub is_lent: bool,
 }
 
 /// A TCP or UDP port on every node.
@@ -264,7 +266,7 @@ impl AuthServer {
 
     /// Describes it, if it needs host access.
     fn host_option(&self) -> Option<String> {
-        (!self.is_service()).then(|| format!("forward authentication at {}:{}", self.host, self.port))
+        (!self.is_service() && !self.is_lent).then(|| format!("forward authentication at {}:{}", self.host, self.port))
     }
 }
 
@@ -275,6 +277,14 @@ impl Middleware {
             self,
             Self::BasicAuth { .. } | Self::ForwardAuth { .. } | Self::AllowList(_)
         )
+    }
+
+    /// Describes it, if it needs host access.
+    pub(crate) fn host_option(&self) -> Option<String> {
+        match self {
+            Self::ForwardAuth { server, .. } => server.host_option(),
+            _ => None,
+        }
     }
 
     fn bytes(&self) -> usize {
@@ -334,10 +344,7 @@ impl HttpRoute {
 
     /// Describes its parts that need host access.
     pub(crate) fn host_options(&self) -> impl Iterator<Item = String> {
-        self.middlewares.iter().filter_map(|middleware| match middleware {
-            Middleware::ForwardAuth { server, .. } => server.host_option(),
-            _ => None,
-        })
+        self.middlewares.iter().filter_map(Middleware::host_option)
     }
 }
 

@@ -3,15 +3,17 @@
 //! A router belongs to the service that has its labels. It may use the middlewares and the `traefik.http.services` of every
 //! service of its job.
 
+pub(crate) mod file;
 mod middlewares;
 mod options;
 mod rule;
+pub(crate) mod shared;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use self::middlewares::MiddlewareDefinition;
 use self::options::{LabelOptions, Unusable, boolean};
 use self::rule::RuleError;
+use self::shared::{JobMiddlewares, MiddlewareBorrower};
 use crate::route::{
     BackendPort, BackendProtocol, HttpRoute, Middleware, RouteAction, RouteBackend, RouteHost, RoutePath, RouteSet,
 };
@@ -34,8 +36,6 @@ const LABEL_PROVIDERS: [&str; 4] = ["@docker", "@swarm", "@nomad", "@consulcatal
 /// The customary names of the entry points for the ports 80 and 443.
 const HTTP_ENTRY_POINTS: [&str; 2] = ["web", "http"];
 const HTTPS_ENTRY_POINTS: [&str; 3] = ["websecure", "web-secure", "https"];
-/// The most middlewares of one router, with those in its chains.
-const MIDDLEWARES_MAX: usize = 32;
 
 /// Returns the schemes of a list of entry points, as `(http, https)`; or else the name of one that is not known.
 pub(crate) fn schemes_of<'a>(names: impl IntoIterator<Item = &'a str>) -> Result<(bool, bool), &'a str> {
@@ -122,47 +122,6 @@ fn own_name(reference: &str, kind: &str) -> Result<String, Unusable> {
     }
 }
 
-/// The middlewares of a job, by name.
-struct JobMiddlewares(BTreeMap<String, Result<MiddlewareDefinition, Unusable>>);
-
-impl JobMiddlewares {
-    fn read(all: &[ServiceLabels<'_>]) -> Self {
-        let (mut first, mut definitions) = (BTreeMap::new(), BTreeMap::new());
-        for (name, options) in all.iter().flat_map(|labels| &labels.middlewares) {
-            if *first.entry(name).or_insert(options) != options {
-                let problem = format!("two services define the middleware {name:.100} differently");
-                definitions.insert(name.clone(), Err(Unusable(problem)));
-            }
-            definitions
-                .entry(name.clone())
-                .or_insert_with(|| middlewares::read(options.clone()));
-        }
-        Self(definitions)
-    }
-
-    /// Returns the steps of the named middlewares, in their order.
-    fn steps(&self, mut names: Vec<String>) -> Result<Vec<Middleware>, Unusable> {
-        let mut steps = Vec::new();
-        names.reverse();
-        for _ in 0..=MIDDLEWARES_MAX {
-            let Some(reference) = names.pop() else { return Ok(steps) };
-            match self.0.get(&own_name(&reference, "middleware")?) {
-                Some(Ok(MiddlewareDefinition::Steps(more))) => steps.extend(more.iter().cloned()),
-                Some(Ok(MiddlewareDefinition::Chain(more))) => names.extend(more.iter().rev().cloned()),
-                Some(Err(unusable)) => return Err(unusable.clone()),
-                None => {
-                    return Err(Unusable(format!(
-                        "the middleware {reference:.100} is not known: no service of this job defines it"
-                    )));
-                }
-            }
-        }
-        Err(Unusable(format!(
-            "it has more than {MIDDLEWARES_MAX} middlewares, or a chain contains itself"
-        )))
-    }
-}
-
 /// Returns the server that the labels of a `traefik.http.services` describe.
 fn backend(service: &RoutedService, mut options: LabelOptions) -> Result<RouteBackend, Unusable> {
     let port = options.parsed("loadbalancer.server.port", "a port", |text| {
@@ -218,7 +177,7 @@ pub fn several_ports(ports: &[BackendPort]) -> String {
 struct RouterReader<'a> {
     own: &'a ServiceLabels<'a>,
     all: &'a [ServiceLabels<'a>],
-    middlewares: &'a JobMiddlewares,
+    middlewares: &'a JobMiddlewares<'a>,
 }
 
 impl RouterReader<'_> {
@@ -318,12 +277,12 @@ impl RouterReader<'_> {
 }
 
 /// Adds the routes of all routers. The set has the routes of `x-ports` already.
-pub(crate) fn read(services: &[RoutedService], set: &mut RouteSet) {
+pub(crate) fn read(services: &[RoutedService], borrower: &MiddlewareBorrower<'_>, set: &mut RouteSet) {
     let all: Vec<_> = services
         .iter()
         .filter_map(|service| ServiceLabels::read(service, set))
         .collect();
-    let (all, middlewares) = (&all[..], &JobMiddlewares::read(&all));
+    let (all, middlewares) = (&all[..], &JobMiddlewares::read(&all, borrower));
     for own in all {
         for (name, options) in &own.routers {
             if !set.is_full() {

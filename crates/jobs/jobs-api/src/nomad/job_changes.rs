@@ -3,7 +3,7 @@
 use axum::body::Body;
 use base64::Engine as _;
 use revoada_core::access::AccessVerb;
-use revoada_scheduler::{NamespacedName, WorkCommand, WorkId, WorkNode, WorkOutcome, WorkState};
+use revoada_scheduler::{NamespacedName, RouteChecks, WorkCommand, WorkId, WorkNode, WorkOutcome, WorkState};
 use serde_json::Value;
 
 use crate::call::{AuditedChange, NomadAnswer, NomadCall};
@@ -55,6 +55,9 @@ pub(crate) async fn deregister(call: &mut NomadCall, id: &str) -> NomadAnswer {
     let change = AuditedChange::of_job(if purge { "purge" } else { "stop" }, &job);
     let needed = NomadPermission::on_job(AccessVerb::Delete, JOBS, &job);
     call.authorize(change, needed).await?;
+    if call.route_checks()? == RouteChecks::All {
+        call.committed().require_no_borrowers(&job)?;
+    }
     let command = WorkCommand::Deregister {
         job,
         purge,

@@ -9,7 +9,7 @@ use revoada_jobspec::{AdmittedJob, InvalidJob, JobFileVariables, JobMasks, JobTa
 use revoada_scheduler::limits::JOB_BYTES_MAX;
 use revoada_scheduler::{
     DEFAULT_NAMESPACE, JobDocument, JobNamespace, JobRecord, JobRegistration, JobSource, JobVersion, NamespacedName,
-    WorkCommand, WorkState,
+    RouteChecks, WorkCommand, WorkState,
 };
 use revoada_store::access::CallerStanding;
 use serde_json::Value;
@@ -77,7 +77,7 @@ impl SubmittedJob {
 }
 
 /// Returns the verb of a submission: it creates a job, or updates one.
-fn verb_of(state: &WorkState, job: &NamespacedName) -> AccessVerb {
+pub(crate) fn verb_of(state: &WorkState, job: &NamespacedName) -> AccessVerb {
     match state.get::<JobRecord>(job) {
         Some(_) => AccessVerb::Update,
         None => AccessVerb::Create,
@@ -113,9 +113,10 @@ async fn route_warnings(call: &NomadCall, state: &WorkState, job: &JobDocument) 
     if !state.has_ingress() {
         return Ok(Vec::new());
     }
-    let job = job.clone();
+    let (state, job) = (state.clone(), job.clone());
     let find = move || {
-        let warnings = revoada_scheduler::routes_of_job(&job)
+        let warnings = state
+            .routes_at_deploy(&job)
             .warnings()
             .into_iter()
             .take(ROUTE_WARNINGS_MAX);
@@ -202,6 +203,7 @@ pub(crate) async fn register(call: &mut NomadCall, body: Body, path_id: Option<&
         create_namespace,
         resource: None,
         has_host_access: NomadPermission::host_access(&key.namespace).is_granted(&standing),
+        route_checks: call.route_checks()?,
         author: call.caller.user().to_string(),
     };
     let outcome = call.execute(WorkCommand::Register(registration)).await?;
@@ -229,6 +231,12 @@ pub(crate) async fn plan(call: &mut NomadCall, body: Body, path_id: &str) -> Nom
     require_pool(&state, &job)?;
     require_images(call, &standing, &job)?;
     let state = Box::pin(super::dry_run::check(call, state, &job, &mut submitted.fields)).await?;
+    // The client has tried the routes together with those of its other jobs, which may lend middlewares to this one.
+    if !submitted.fields.flag("RoutesTried")? && state.has_ingress() {
+        let (mut trial, job, now_ns) = (WorkState::clone(&state), job.clone(), call.cluster().now_ns());
+        let run = move || Ok(trial.try_routes(job, RouteChecks::AllowRemoval, now_ns)?);
+        call.server.offload(Box::new(run)).await?;
+    }
     warnings.extend(route_warnings(call, &state, &job).await?);
     let job = call.cluster().with_image_digests(job).await?;
     warnings.extend(mirrors::check_job(call, &state, &job).await?.0);

@@ -5,6 +5,7 @@ mod forecasts;
 mod host_paths;
 mod images;
 mod masks;
+mod middlewares;
 mod permissions;
 mod reports;
 mod volumes;

@@ -17,7 +17,7 @@ pub const EXTENSION: &str = "x-revoada";
 /// The keys of the extension, by the place in which they count.
 const PLACES: [(&[&str], &str); 2] = [
     (
-        &["backup", "exclusive", "image_volumes", "proxy_protocol"],
+        &["backup", "exclusive", "image_volumes", "labels", "proxy_protocol"],
         "services.NAME.x-revoada",
     ),
     (&["size", "copies", "min_copies"], "volumes.NAME.x-revoada"),

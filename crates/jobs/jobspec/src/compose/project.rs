@@ -93,7 +93,8 @@ pub fn translate(
         let path = secrets_path(name, &self::group_name(networks.owner_of(service)));
         let mounts = ServiceMounts::read(&mut storage, section, volumes, service, &path);
         let mut ports = container::published_ports(section, input.cluster);
-        let ingress = super::routes::take(section, input.cluster, &mut ports);
+        let ignores_labels = super::routes::ignores_labels(section);
+        let ingress = super::routes::take(section, input.cluster, &mut ports, ignores_labels);
         let mut task = container::task(input, variables, section, &group_name, &ports);
         super::image_settings::add(section, &mut task);
         if let Some(items) = mounts.add_to(&mut task) {
@@ -119,6 +120,9 @@ pub fn translate(
             task["Meta"]["exclusive"] = "true".into();
         }
         own.get("proxy_protocol").flag();
+        if own.get("labels").is_set() && ignores_labels {
+            MetaEntry::IgnoresLabels.write_to(&mut task);
+        }
         group["Ingress"] = ingress;
         super::backup::add(&own.get("backup"), &mut task);
         let role = ServiceRole {

@@ -50,8 +50,11 @@ fn entries(field: &ComposeField<'_>, cluster: &ComposeCluster) -> Vec<String> {
     field.items().iter().filter_map(read).collect()
 }
 
-fn deploy_labels(field: &ComposeField<'_>, cluster: &ComposeCluster) -> Map<String, Value> {
-    let own = field.pairs().into_iter().filter(|(key, _)| is_traefik_label(key));
+fn deploy_labels(field: &ComposeField<'_>, cluster: &ComposeCluster, is_ignored: bool) -> Map<String, Value> {
+    let own = field
+        .pairs()
+        .into_iter()
+        .filter(|(key, _)| !is_ignored && is_traefik_label(key));
     let labels: Map<_, _> = own
         .map(|(key, value)| (key.to_owned(), value.unwrap_or_default().into()))
         .collect();
@@ -63,16 +66,32 @@ fn deploy_labels(field: &ComposeField<'_>, cluster: &ComposeCluster) -> Map<Stri
     labels
 }
 
+/// Returns true if a service leaves its labels to another proxy.
+pub fn ignores_labels(service: &ComposeSection<'_>) -> bool {
+    let rule = service.field.child("x-revoada").child("labels");
+    let ignores = rule.parsed("read or ignore", |text| match text {
+        "read" => Some(false),
+        "ignore" => Some(true),
+        _ => None,
+    });
+    ignores == Some(true)
+}
+
 /// Returns the block `Ingress` of a service's group, and takes the ports that are open on every node out of `ports`.
-pub fn take(service: &ComposeSection<'_>, cluster: &ComposeCluster, ports: &mut Vec<PublishedPort>) -> Value {
+pub fn take(
+    service: &ComposeSection<'_>,
+    cluster: &ComposeCluster,
+    ports: &mut Vec<PublishedPort>,
+    ignores_labels: bool,
+) -> Value {
     let mut entries = entries(&service.get("x-ports"), cluster);
-    let labels = deploy_labels(&service.field.child("deploy").child("labels"), cluster);
+    let labels = deploy_labels(&service.field.child("deploy").child("labels"), cluster, ignores_labels);
     let own_labels = service.get("labels").pairs();
     let has_labels = !labels.is_empty() || own_labels.iter().any(|(key, _)| is_traefik_label(key));
     let exposed = service.get("expose").texts().into_iter();
     let exposed = exposed.filter_map(|text| text.trim_end_matches("/tcp").parse().ok());
     let declared = ports.iter().filter_map(PublishedPort::tcp_target).chain(exposed);
-    let declared: BTreeSet<u16> = declared.filter(|_| has_labels).collect();
+    let declared: BTreeSet<u16> = declared.filter(|_| has_labels && !ignores_labels).collect();
     entries.extend(ports.iter().flat_map(PublishedPort::ingress_entries));
     ports.retain(|port| !port.is_on_every_node);
     if entries.is_empty() && labels.is_empty() && declared.is_empty() {

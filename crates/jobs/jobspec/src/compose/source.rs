@@ -31,6 +31,11 @@ impl ComposeSource {
         Ok(Self { name, documents })
     }
 
+    /// Returns its documents, whose scalars are all strings or null.
+    pub fn into_documents(self) -> Vec<Value> {
+        self.documents
+    }
+
     /// Returns its `name`, with its variables.
     pub fn project_name(&self) -> Option<&str> {
         let mut names = self.documents.iter().filter_map(|document| document["name"].as_str());

@@ -161,6 +161,8 @@ impl<'a> ComposeYamlReader<'a> {
         let name = tag.filter(|tag| tag.is_custom()).map(|tag| tag.original().to_string());
         match name.as_deref() {
             None => Ok(None),
+            // The key `<<` merges with or without it.
+            Some("!!merge") => Ok(None),
             Some("!reset") => Ok(Some(RESET_MARK)),
             Some("!override") => Ok(Some(OVERRIDE_MARK)),
             Some(other) => Err(self.refuse(&format!("the tag {other} is not supported"))),

@@ -1,7 +1,8 @@
 //! The records of the ingress.
 //!
 //! Routes are not stored. They are derived from the newest version of each job and from the stored Ingresses, so a
-//! [`RouteRecord`] holds only what cannot be derived: who asked first, and what a user with host access has asked for.
+//! [`RouteRecord`] holds only what cannot be derived: who asked first, what a user with host access has asked for, and whose
+//! middlewares a job borrows.
 
 use std::sync::Arc;
 
@@ -45,6 +46,9 @@ pub struct RouteRecord {
     pub indexes: RecordIndexes,
     /// Its claims, whose times are indexes.
     pub claims: RouteClaims,
+    /// The job that lends it each middleware, by the name of the middleware.
+    #[serde(skip_serializing_if = "StringMap::is_empty")]
+    pub bindings: StringMap,
     /// The resource, if it is an Ingress.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ingress: Option<AppliedIngress>,
@@ -111,6 +115,8 @@ pub enum IngressCommand {
     PutIngress(NamespacedName, AppliedIngress),
     /// Deletes an Ingress, if the recorded one has this revision.
     DeleteIngress(NamespacedName, u64),
+    /// Creates or replaces a file of middlewares, and its namespace if that is missing. One without middlewares is deleted.
+    PutMiddlewares(crate::MiddlewareFile, crate::RouteChecks),
     /// Lets allocations stop, because no ingress uses them any more.
     Release(Vec<WorkId>),
 }

@@ -1,18 +1,22 @@
 //! The routes of jobs and Ingresses: their records, and the refusal of those that belong to somebody else.
 
 use std::collections::BTreeSet;
+use std::fmt::Display;
 use std::sync::Arc;
 
 use revoada_core::host_port::HostAndPort;
 use revoada_routes::{
-    OwnerKind, PublishedPort, RouteClaimant, RouteOwner, RoutePlan, RouteRules, RouteSet, RouteSource, parse_host,
-    plan_routes, routes_of,
+    BorrowedMiddlewares, MiddlewareSource, OwnerKind, PublishedPort, RouteClaimant, RouteOwner, RoutePlan, RouteRules,
+    RouteSet, RouteSource, parse_host, plan_routes, routes_of,
 };
 
+use super::closures::RouteChecks;
+use super::middlewares::middlewares_of;
+use super::sources::ignores_any_labels;
 use crate::placement::ports::ports_of;
 use crate::{
-    AppliedIngress, IngressCommand, IngressRecord, JobRecord, JobSpec, JobVersion, NamespacedName, PortProtocol,
-    RouteRecord, WorkNode, WorkNodeStatus, WorkRefused, WorkState, route_owner, routes_of_job,
+    AppliedIngress, IngressCommand, IngressRecord, JobRecord, JobSpec, NamespacedName, PortProtocol, RouteRecord,
+    TaskGroup, WorkNode, WorkNodeStatus, WorkRefused, WorkState, route_owner, routes_of_job,
 };
 
 /// The most reasons in one refusal.
@@ -24,11 +28,11 @@ fn both_protocols(number: u16) -> [PublishedPort; 2] {
 
 /// Returns the ports with a fixed number that the allocations of a job open on their own nodes.
 fn host_ports(job: &JobSpec) -> BTreeSet<PublishedPort> {
-    let requests = job
-        .task_groups
-        .iter()
-        .flat_map(ports_of)
-        .filter(|request| request.value != 0);
+    job.task_groups.iter().flat_map(host_ports_of).collect()
+}
+
+fn host_ports_of(group: &TaskGroup) -> BTreeSet<PublishedPort> {
+    let requests = ports_of(group).into_iter().filter(|request| request.value != 0);
     let ports = requests.flat_map(|request| {
         let has_protocol = move |port: &PublishedPort| {
             request
@@ -40,7 +44,39 @@ fn host_ports(job: &JobSpec) -> BTreeSet<PublishedPort> {
     ports.collect()
 }
 
-fn refusal(owner: &RouteOwner, reasons: Vec<String>) -> Result<(), WorkRefused> {
+/// Describes the parts of a job's routes and middlewares that need host access.
+fn host_options(job: &JobSpec) -> BTreeSet<String> {
+    &routes_of_job(job).host_options() | &middlewares_of(job).host_options()
+}
+
+/// Returns true if a task of a group has the image of Traefik, from any registry.
+fn runs_traefik(group: &TaskGroup) -> bool {
+    let mut images = group.tasks.iter().filter_map(|task| task.config.get("image")?.as_str());
+    images.any(|image| {
+        let name = image.rsplit('/').next().unwrap_or(image);
+        name.split([':', '@']).next() == Some("traefik")
+    })
+}
+
+/// Says what to do about a Traefik that asks for one of the `taken` ports of the ingress.
+fn own_traefik(job: &JobSpec, routes: &RouteSet, taken: &dyn Fn(&PublishedPort, bool) -> bool) -> Option<String> {
+    job.task_groups.iter().filter(|group| runs_traefik(group)).find_map(|group| {
+        let mut published = routes.ports.iter().filter(|port| port.service == group.name);
+        let port = published.find_map(|port| taken(&port.published, false).then_some(port.published));
+        let port = port.or_else(|| host_ports_of(group).into_iter().find(|port| taken(port, true)))?;
+        let keep = match job.is_from_compose() {
+            true => "give its ports `mode: host`, give it and the services behind it `x-revoada: { labels: ignore }`",
+            false => "give the jobs behind it the meta entry \"revoada.labels\" = \"ignore\"",
+        };
+        Some(format!(
+            "{} is a Traefik on the port {}, which is the ingress's own. The ingress reads the same labels, so remove {}. \
+             To keep it instead, {keep}, and move the ingress with --http-port and --https-port of `revoada ingress enable`",
+            group.name, port.number, group.name
+        ))
+    })
+}
+
+pub(super) fn refusal(owner: &dyn Display, reasons: Vec<String>) -> Result<(), WorkRefused> {
     if reasons.is_empty() {
         return Ok(());
     }
@@ -200,34 +236,58 @@ impl WorkState {
             .collect()
     }
 
-    fn derived_routes(&self, record: &RouteRecord) -> RouteSet {
+    fn derived_routes(&self, record: &RouteRecord) -> (RouteSet, BorrowedMiddlewares) {
         if let Some(ingress) = &record.ingress {
-            return routes_of(RouteSource::Ingress(&ingress.document));
+            let routes = routes_of(RouteSource::Ingress(&ingress.document));
+            return (routes, BorrowedMiddlewares::default());
         }
         let version = self.newest_version(&NamespacedName::new(&record.owner.namespace, &record.owner.name));
         let running = version.filter(|version| !version.stop);
-        running.map(|version| routes_of_job(&version.job)).unwrap_or_default()
+        running.map_or_default(|version| self.bound_routes(&version.job, &record.bindings, false))
+    }
+
+    /// Derives the routes of a record, and keeps them in the memory.
+    pub(super) fn remember_routes(&mut self, record: &RouteRecord) -> Arc<RouteSet> {
+        let (routes, borrowed) = self.derived_routes(record);
+        let routes = Arc::new(routes);
+        self.memory.routes.insert(record.owner.clone(), routes.clone());
+        match borrowed.used.is_empty() {
+            true => self.memory.borrowed.remove(&record.owner),
+            false => self.memory.borrowed.insert(record.owner.clone(), Arc::new(borrowed)),
+        };
+        routes
     }
 
     /// Fills the memory from the records.
     pub(crate) fn derive_routes(&mut self) {
-        let derived = |record: &Arc<RouteRecord>| (record.owner.clone(), Arc::new(self.derived_routes(record)));
-        self.memory.routes = self.all::<RouteRecord>().map(derived).collect();
+        self.derive_lenders();
+        for record in self.clone().all::<RouteRecord>() {
+            self.remember_routes(record);
+        }
     }
 
     fn write_routes(&mut self, mut record: RouteRecord) {
-        let routes = self.derived_routes(&record);
-        if routes.is_empty() && record.ingress.is_none() && record.claims.granted.is_empty() {
-            return self.forget_routes(&record.owner);
+        let (routes, owner) = (self.remember_routes(&record), record.owner.clone());
+        let is_needed = record.ingress.is_some() || !record.claims.granted.is_empty() || !record.bindings.is_empty();
+        if routes.is_empty() && !is_needed {
+            return self.forget_routes(&owner);
         }
         record.claims.follow(&routes, self.index());
-        self.memory.routes.insert(record.owner.clone(), Arc::new(routes));
         self.put(record);
+        self.follow_owner(&owner);
     }
 
     pub(crate) fn forget_routes(&mut self, owner: &RouteOwner) {
         self.memory.routes.remove(owner);
+        self.memory.borrowed.remove(owner);
         self.remove::<RouteRecord>(owner);
+        self.follow_owner(owner);
+    }
+
+    fn follow_owner(&mut self, owner: &RouteOwner) {
+        if owner.kind == OwnerKind::Job {
+            self.follow_lender(&owner.namespace, MiddlewareSource::Job(owner.name.clone()));
+        }
     }
 
     fn route_record(&self, owner: RouteOwner) -> RouteRecord {
@@ -243,45 +303,79 @@ impl WorkState {
         self.write_routes(self.route_record(route_owner(OwnerKind::Job, job)));
     }
 
-    /// Checks the routes of a job that a user has just submitted, and records what that user may ask for.
+    /// Records the lenders of a job that a user has just submitted, and what that user may ask for.
+    fn record_deploy(&mut self, job: &JobSpec, has_host_access: bool) {
+        let key = job.key();
+        let mut record = self.route_record(route_owner(OwnerKind::Job, &key));
+        record.bindings = self.bindings_at_deploy(job, record.bindings);
+        // Earlier grants stay for a rollback, unless somebody without the permission has had a hand in the job.
+        let (earlier, options) = (std::mem::take(&mut record.claims.granted), host_options(job));
+        if has_host_access {
+            let versions = self.versions_of(&key).filter(|_| !earlier.is_subset(&options));
+            let kept: BTreeSet<String> = versions.flat_map(|old| host_options(&old.job)).collect();
+            record.claims.granted = earlier.intersection(&kept).cloned().chain(options).collect();
+        } else if self.has_ingress() {
+            record.claims.granted = &earlier - &options;
+        }
+        self.write_routes(record);
+    }
+
+    /// Checks the routes of a job that a user has just submitted to the state `before`, and records that deploy.
     ///
     /// While the ingress is disabled nothing is refused. The options of a user without host access then stay without effect.
     pub(crate) fn admit_routes(
         &mut self,
         job: &JobSpec,
-        before: Option<&JobVersion>,
+        before: &Self,
         has_host_access: bool,
+        checks: RouteChecks,
     ) -> Result<(), WorkRefused> {
-        let key = job.key();
-        let owner = route_owner(OwnerKind::Job, &key);
-        self.follow_routes(&key);
+        if ignores_any_labels(job) {
+            self.require_finished_upgrade("leaving labels to another proxy")?;
+        }
+        self.record_deploy(job, has_host_access);
+        let (owner, source) = (
+            route_owner(OwnerKind::Job, &job.key()),
+            MiddlewareSource::Job(job.id.clone()),
+        );
         let routes = self.routes_asked_by(&owner).cloned().unwrap_or_default();
-        let options = routes.host_options();
-        if let Some(option) = options.first().filter(|_| self.has_ingress() && !has_host_access) {
-            return refusal(
-                &owner,
-                vec![format!("the {option} needs the permission for host access")],
-            );
+        if let Some(option) = routes.host_options().first()
+            && self.has_ingress()
+            && !has_host_access
+        {
+            let reason = format!("the {option} needs the permission for host access");
+            return refusal(&owner, vec![reason]);
         }
-        if self.get::<RouteRecord>(&owner).is_some() {
-            let mut record = self.route_record(owner.clone());
-            // Earlier grants stay for a rollback, unless somebody without the permission has had a hand in the job.
-            let earlier = std::mem::take(&mut record.claims.granted);
-            if has_host_access {
-                let versions = self.versions_of(&key).filter(|_| !earlier.is_subset(&options));
-                let kept: BTreeSet<String> = versions
-                    .flat_map(|old| routes_of_job(&old.job).host_options())
-                    .collect();
-                record.claims.granted = earlier.intersection(&kept).cloned().chain(options).collect();
-            } else if self.has_ingress() {
-                record.claims.granted = earlier;
-            }
-            self.write_routes(record);
-        }
-        let own = host_ports(job);
-        let Some(settings) = self.ingress().filter(|_| !routes.is_empty() || !own.is_empty()) else {
+        let former = before.newest_version(&job.key()).map(|former| &*former.job);
+        refusal(&owner, self.conflicts_of(job, &routes, former))?;
+        if !self.has_ingress() || (routes.http.is_empty() && before.lender(&job.namespace, &source).is_none()) {
             return Ok(());
+        }
+        let removed = before.removed_middlewares(&job.namespace, &source, &middlewares_of(job));
+        let former = former.map_or_default(|former| before.routes_of(former));
+        let closed = self.newly_closed(before, Some((&owner, &former)), &removed.users, checks);
+        if !closed.is_empty() && !self.borrowing_routes(job, true).1.bindings.is_empty() {
+            self.require_finished_upgrade("using the middleware of another job")?;
+        }
+        refusal(&owner, closed)?;
+        removed.require_consent(&source, checks)
+    }
+
+    /// Describes the hosts, paths and ports of a job that belong to somebody else.
+    fn conflicts_of(&self, job: &JobSpec, routes: &RouteSet, former: Option<&JobSpec>) -> Vec<String> {
+        let (key, own) = (job.key(), host_ports(job));
+        let owner = route_owner(OwnerKind::Job, &key);
+        let Some(settings) = self.ingress().filter(|_| !routes.is_empty() || !own.is_empty()) else {
+            return Vec::new();
         };
+        // A proxy that had the port before the ingress may keep it.
+        let former = former.map_or_default(host_ports);
+        let is_taken = |port: &PublishedPort, is_on_host: bool| {
+            settings.own_ports().contains(port) && !(is_on_host && former.contains(port))
+        };
+        if let Some(advice) = own_traefik(job, routes, &is_taken) {
+            return vec![advice];
+        }
         let plan = self.route_plan();
         let mut reasons = refusals_of(&plan, &owner);
         let published = routes.ports.iter().map(|port| port.published).collect();
@@ -300,16 +394,11 @@ impl WorkState {
             )
         }));
         reasons.extend(self.drawn_ports_among(&published, &key));
-        // A proxy that had the port before the ingress may keep it.
-        let former = before.map(|before| host_ports(&before.job)).unwrap_or_default();
-        let taken = settings
-            .own_ports()
-            .into_iter()
-            .filter(|port| own.contains(port) && !former.contains(port));
+        let taken = own.iter().filter(|port| is_taken(port, true));
         reasons.extend(
             taken.map(|port| format!("the port {port} is the ingress's own on every node; choose another port")),
         );
-        refusal(&owner, reasons)
+        reasons
     }
 
     pub(crate) fn run_ingress_command(&mut self, command: IngressCommand) -> Result<(), WorkRefused> {
@@ -322,6 +411,7 @@ impl WorkState {
                     self.forget_routes(&record.owner);
                 }
             }
+            IngressCommand::PutMiddlewares(file, checks) => return self.put_middleware_file(file, checks),
             IngressCommand::Release(allocations) => allocations.into_iter().for_each(|id| self.release_withdrawn(id)),
         }
         Ok(())

@@ -8,11 +8,24 @@ use crate::{DEFAULT_NAMESPACE, JobSpec, ServiceSpec, StringMap, TaskGroup, TaskS
 /// The longest label or tag in which variables are replaced.
 const INTERPOLATED_BYTES_MAX: usize = 64 << 10;
 
-/// Returns the routes that a job asks for. The names of their services are those of its groups.
+/// Returns the routes that a job asks for, of which those are closed that borrow a middleware. The names of their services are
+/// those of its groups.
 pub fn routes_of_job(job: &JobSpec) -> RouteSet {
+    routes_of(RouteSource::Services(&services_of(job)))
+}
+
+/// Returns true if a part of a job leaves its labels to another proxy.
+pub(super) fn ignores_any_labels(job: &JobSpec) -> bool {
+    let in_group =
+        |group: &TaskGroup| group.meta.ignores_labels() || group.tasks.iter().any(|task| task.meta.ignores_labels());
+    job.meta.ignores_labels() || job.task_groups.iter().any(in_group)
+}
+
+/// Returns the services of a job that have `x-ports`, labels or tags.
+pub(super) fn services_of(job: &JobSpec) -> Vec<RoutedService> {
     // Each child of a periodic or parameterized job would ask for the same routes.
     if job.has_children() || !job.parent_id.is_empty() {
-        return RouteSet::default();
+        return Vec::new();
     }
     let mut services = Vec::new();
     for group in &job.task_groups {
@@ -32,7 +45,7 @@ pub fn routes_of_job(job: &JobSpec) -> RouteSet {
         );
     }
     services.retain(|service| !service.labels.is_empty() || !service.ports.is_empty());
-    routes_of(RouteSource::Services(&services))
+    services
 }
 
 /// Returns a name as one part of a host name.
@@ -86,7 +99,10 @@ impl GroupScope<'_> {
     }
 
     fn labels<'a>(&self, all: impl Iterator<Item = (&'a str, &'a str)>, task: Option<&TaskSpec>) -> StringMap {
-        let own = all.filter(|(key, _)| is_traefik_label(key));
+        let is_ignored = self.job.meta.ignores_labels()
+            || self.group.meta.ignores_labels()
+            || task.is_some_and(|task| task.meta.ignores_labels());
+        let own = all.filter(|(key, _)| !is_ignored && is_traefik_label(key));
         own.map(|(key, value)| (self.interpolated(key, task), self.interpolated(value, task)))
             .collect()
     }

@@ -238,11 +238,12 @@ impl WorkState {
             source: source.clone(),
             ..JobVersion::default()
         })?;
+        let before = self.clone();
         let is_changed = self.submit_if_changed(version);
         if is_changed {
             self.require_pulls(&job);
         }
-        self.admit_routes(&job, newest.as_deref(), registration.has_host_access)?;
+        self.admit_routes(&job, &before, registration.has_host_access, registration.route_checks)?;
         if let Some(newest) = newest.filter(|_| !is_changed && source.is_some()) {
             self.put(JobVersion {
                 source,

@@ -132,6 +132,7 @@ impl WorkState {
             self.forget_job(&job.key);
         }
         self.forget_untrusted_allowances(name);
+        self.forget_middleware_files(name);
         self.remove::<JobNamespace>(name);
         Ok(())
     }

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::containers::{ImageCheckTiming, MemoryVolume};
 use super::key;
-use super::values::{DISCARD, RecordedImage, RestartedExits, StartDependency, TRUE};
+use super::values::{DISCARD, IGNORE, RecordedImage, RestartedExits, StartDependency, TRUE};
 use crate::{BackupMethod, MirrorOptions};
 
 /// A setting in the metadata of a job, a group or a task. An empty list stands for no entry.
@@ -44,6 +44,8 @@ pub enum MetaEntry<'a> {
     Backup(&'a BackupMethod),
     /// The targets of the task's mounts that backups leave out. They have no commas.
     BackupSkips(&'a [&'a str]),
+    /// The ingress leaves the task's labels to another proxy.
+    IgnoresLabels,
     /// The task's container must not run as root.
     NonRoot,
     /// The `HEALTHCHECK` of the task's image runs, with these values instead of its own.
@@ -93,6 +95,7 @@ impl MetaEntry<'_> {
                 key::BACKUP_SKIP,
                 joined(targets.iter().map(|one| (*one).to_owned()), ",")?,
             ),
+            Self::IgnoresLabels => (key::LABELS, IGNORE.to_owned()),
             Self::NonRoot => (key::NON_ROOT, TRUE.to_owned()),
             Self::ImageCheck(timing) => (key::IMAGE_CHECK, timing.text()),
             Self::NeverPulls => (key::NEVER_PULLS, TRUE.to_owned()),

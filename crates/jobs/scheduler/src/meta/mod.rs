@@ -37,6 +37,7 @@ mod key {
     pub const IMAGE: &str = "revoada.image";
     pub const IMAGE_CHECK: &str = "revoada.image-check";
     pub const IMAGE_VOLUMES: &str = "revoada.image-volumes";
+    pub const LABELS: &str = "revoada.labels";
     pub const MEMORY_VOLUMES: &str = "revoada.memory-volumes";
     pub const MIRRORS: &str = "revoada.mirrors";
     pub const NEVER_PULLS: &str = "revoada.never-pull";
@@ -60,6 +61,11 @@ impl<F> Meta<F> {
     /// Returns all entries, as they are stored.
     pub const fn entries(&self) -> &StringMap {
         &self.entries
+    }
+
+    /// Returns true if the ingress leaves the labels and tags of the job, the group or the task to another proxy.
+    pub fn ignores_labels(&self) -> bool {
+        self.entries.get(key::LABELS).is_some_and(|rule| rule == values::IGNORE)
     }
 }
 

@@ -9,6 +9,8 @@ use crate::{BackupMethod, InvalidMirrorOptions, MirrorOptions, parse_volume_size
 pub(super) const TRUE: &str = "true";
 /// The value with which a group discards the volumes of its images.
 pub(super) const DISCARD: &str = "discard";
+/// The value with which labels are left to another proxy.
+pub(super) const IGNORE: &str = "ignore";
 
 /// The kind of file that a job was made of.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

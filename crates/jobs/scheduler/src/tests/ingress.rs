@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn settings(is_enabled: bool) -> WorkCommand {
+pub(super) fn settings(is_enabled: bool) -> WorkCommand {
     WorkCommand::Ingress(IngressCommand::Configure(IngressRecord {
         is_enabled,
         http_port: 80,
@@ -37,7 +37,7 @@ impl SchedulerBench {
         versions
     }
 
-    fn refusal_of(&mut self, command: WorkCommand) -> String {
+    pub(super) fn refusal_of(&mut self, command: WorkCommand) -> String {
         self.try_send(command).unwrap_err().to_string()
     }
 }

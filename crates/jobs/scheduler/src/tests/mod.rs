@@ -24,6 +24,7 @@ mod properties;
 mod relative_mounts;
 mod relocation;
 mod required_pulls;
+mod route_admission;
 mod shares;
 mod speed;
 mod spreading;

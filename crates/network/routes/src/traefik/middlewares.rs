@@ -28,6 +28,7 @@ const FLAG_HEADERS: [(&str, &str, &str); 3] = [
 ];
 
 /// What the labels of one middleware define.
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum MiddlewareDefinition {
     Steps(Vec<Middleware>),
     /// The names of other middlewares.
@@ -210,5 +211,6 @@ fn auth_server(url: &str) -> Option<AuthServer> {
         port,
         https,
         skips_verification: false,
+        is_lent: false,
     })
 }

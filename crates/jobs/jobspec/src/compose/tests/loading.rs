@@ -136,3 +136,11 @@ fn files_that_never_end_or_are_broken_are_refused_by_name() {
         assert!(problems.contains(expected), "{text}: {problems}");
     }
 }
+
+#[test]
+fn a_merge_key_may_have_its_tag() {
+    let read =
+        |key: &str| crate::compose::yaml::parse(&format!("a: &common {{x: 1}}\nb:\n  {key}: *common\n")).unwrap();
+    assert_eq!(read("!!merge <<"), read("<<"));
+    assert_eq!(read("!!merge <<")[0]["b"]["x"], "1");
+}

@@ -73,3 +73,19 @@ fn labels_and_deploy_labels_become_one_route_with_their_text_intact() {
     assert!(matches!(&route.action, RouteAction::Forward(to) if to.port == BackendPort::Number(3_000)));
     assert!(matches!(&route.middlewares[0], Middleware::RedirectRegex { replacement, .. } if replacement == "${1}/"));
 }
+
+#[test]
+fn ignored_labels_stay_on_the_container_and_make_no_route() {
+    let keys =
+        |rule: &str| format!("labels: ['traefik.http.routers.a.rule=Host(`a.test`)'], x-revoada: {{labels: {rule}}}");
+    assert_eq!(translated(&keys("read"), true).unwrap().1.http.len(), 1);
+    let (job, routes, warnings) = translated(&keys("ignore"), true).unwrap();
+    assert_eq!((routes, warnings), (RouteSet::default(), vec![]));
+    let labels = job.task_groups[0].tasks[0].config["labels"].to_string();
+    assert!(labels.contains("a.test"), "{labels}");
+    let problems = translated(&keys("skip"), true).unwrap_err().problems;
+    assert_eq!(
+        problems,
+        ["services.a.x-revoada.labels: \"skip\" is not read or ignore"]
+    );
+}

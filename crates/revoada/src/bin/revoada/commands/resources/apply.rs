@@ -20,6 +20,7 @@ use revoada_store::ApplyAction;
 use serde_json::{Value, json};
 
 use super::{files, kinds, target};
+use crate::commands::apps::ingress::closures::CloseRoutesAnswer;
 use crate::commands::apps::job::api::NamedJob;
 use crate::commands::apps::job::input::{ComposeArguments, PreparedJob};
 use crate::commands::apps::job::job_variables::JobFileArguments;
@@ -59,6 +60,7 @@ Examples:
   revoada apply -f compose.yaml -f prod.yaml   one project, merged in order
   revoada apply -f compose.yaml --dry-run      the scheduler's plan
   revoada apply -f web.nomad.hcl --wait        exits with 1 if it is not healthy
+  revoada apply -f dynamic.yml      Traefik's middlewares, for NAME@file
   revoada apply -f cluster.yaml     the declaration of the cluster itself
 
 A file may contain several documents. If one of them is invalid, nothing is
@@ -91,6 +93,8 @@ pub struct ApplyArguments {
     pub variables: JobFileArguments,
     #[command(flatten)]
     pub removal: RemovalAnswer,
+    #[command(flatten)]
+    pub closes: CloseRoutesAnswer,
     #[command(flatten)]
     pub volumes: VolumeAnswers,
     /// Program that may have old volumes of a Compose project [default: docker, podman]
@@ -127,6 +131,7 @@ pub async fn run(context: &CommandContext, arguments: &ApplyArguments) -> Comman
     if let Some(warning) = arguments.compose.unused().filter(|_| documents.compose.is_empty()) {
         context.out.warn(&warning);
     }
+    documents.resources.iter().try_for_each(kinds::refuse_lookalike)?;
     for check in [unquoted_label, misspelled_kind] {
         if let Some(warning) = documents.resources.iter().find_map(check) {
             context.out.warn(&warning);
@@ -138,7 +143,12 @@ pub async fn run(context: &CommandContext, arguments: &ApplyArguments) -> Comman
     ))
     .await;
     files::keep_drop_in_names(context, &mut documents.resources).await;
-    let total = documents.resources.len() + documents.compose.len();
+    let total = documents.resources.len() + documents.compose.len() + documents.middlewares.len();
+    if if_revision.is_some() && !documents.middlewares.is_empty() {
+        return Err(CliError::invalid(
+            "--if-revision is for resources, and this is a file of middlewares",
+        ));
+    }
     if if_revision.is_some() && total != 1 {
         let message = format!("--if-revision takes exactly one resource, and there are {total}");
         return Err(CliError::invalid(message));
@@ -231,6 +241,11 @@ impl ApplyProgress<'_> {
                 ApplyStep::Resources(resources) => resources,
                 ApplyStep::Job(job) => {
                     Box::pin(self.submit(job, arguments)).await?;
+                    continue;
+                }
+                ApplyStep::Middlewares(file, closes) => {
+                    let applied = Box::pin(file.apply(self.context, *closes, arguments.dry_run)).await?;
+                    self.results.push(applied);
                     continue;
                 }
             };

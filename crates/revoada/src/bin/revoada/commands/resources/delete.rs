@@ -10,6 +10,8 @@ use serde::Serialize;
 
 use super::kinds::KindArgument;
 use super::{files, target};
+use crate::commands::apps::ingress::closures::CloseRoutesAnswer;
+use crate::commands::apps::ingress::middlewares::{self, MiddlewareInput};
 use crate::commands::apps::job::api::{KIND, NamedJob};
 use crate::commands::apps::job::input::{ComposeArguments, is_job_file, name_of_job_file};
 use crate::commands::apps::job::job_variables::JobFileArguments;
@@ -53,6 +55,8 @@ pub struct DeleteArguments {
     pub compose: ComposeArguments,
     #[command(flatten)]
     pub variables: JobFileArguments,
+    #[command(flatten)]
+    pub closes: CloseRoutesAnswer,
 }
 
 /// A resource or a job to delete.
@@ -60,6 +64,7 @@ struct DeletionTarget {
     /// The resource; for a job, the one that may be stored under its name instead.
     target: Target,
     job: Option<NamedJob>,
+    file: Option<MiddlewareInput>,
     /// The hint if it does not exist.
     hint: Option<&'static str>,
 }
@@ -75,6 +80,22 @@ impl DeletionTarget {
         Self {
             target,
             job: Some(job),
+            file: None,
+            hint: None,
+        }
+    }
+
+    fn of_file(file: MiddlewareInput) -> Self {
+        let target = Target {
+            group: None,
+            kind: middlewares::KIND.to_owned(),
+            namespace: file.namespace.clone(),
+            name: file.name.clone(),
+        };
+        Self {
+            target,
+            job: None,
+            file: Some(file),
             hint: None,
         }
     }
@@ -180,7 +201,12 @@ async fn targets(context: &CommandContext, arguments: &DeleteArguments) -> Resul
                 ..one
             };
             let hint = kind.other_commands().or(Some(target::OTHER_NAMESPACES));
-            Ok(vec![DeletionTarget { target, job, hint }])
+            Ok(vec![DeletionTarget {
+                target,
+                job,
+                file: None,
+                hint,
+            }])
         }
         None => targets_in_files(context, arguments).await,
     }
@@ -195,6 +221,7 @@ async fn targets_in_files(
         mut resources,
         compose,
         job_folders,
+        middlewares,
     } = files::manifests(&arguments.files, namespace, &arguments.compose)?;
     if let Some(warning) = arguments.compose.unused().filter(|_| compose.is_empty()) {
         context.out.warn(&warning);
@@ -217,6 +244,7 @@ async fn targets_in_files(
         targets.push(DeletionTarget {
             target,
             job,
+            file: None,
             hint: None,
         });
     }
@@ -238,14 +266,36 @@ async fn targets_in_files(
         }
         targets.insert(*position, DeletionTarget::of_job(job, namespace));
     }
+    if arguments.if_revision.is_some() && !middlewares.is_empty() {
+        return Err(CliError::invalid(
+            "--if-revision is for resources, and this is a file of middlewares",
+        ));
+    }
+    // They come last, because the jobs may use them.
+    targets.extend(middlewares.into_iter().map(DeletionTarget::of_file));
     Ok(targets)
 }
 
 async fn delete_any(
     context: &CommandContext,
     arguments: &DeleteArguments,
-    DeletionTarget { target, job, hint }: DeletionTarget,
+    DeletionTarget {
+        target,
+        job,
+        file,
+        hint,
+    }: DeletionTarget,
 ) -> Result<DeletionResult, CliError> {
+    if let Some(file) = file {
+        return Ok(DeletionResult {
+            revision: Box::pin(file.delete(context, arguments.closes, arguments.dry_run)).await?,
+            kind: target.kind,
+            namespace: file.namespace,
+            name: file.name,
+            action: "deleted",
+            group: String::new(),
+        });
+    }
     let Some(job) = job else {
         let deleted = delete(context, arguments, target).await;
         return deleted.map_err(|error| match (error.kind(), hint) {
@@ -253,7 +303,15 @@ async fn delete_any(
             _ => error,
         });
     };
-    match Box::pin(submit::purge(context, &job, arguments.if_revision, arguments.dry_run)).await? {
+    match Box::pin(submit::purge(
+        context,
+        &job,
+        arguments.if_revision,
+        arguments.dry_run,
+        arguments.closes,
+    ))
+    .await?
+    {
         Some(revision) => Ok(DeletionResult {
             kind: KIND.to_owned(),
             namespace: job.namespace,

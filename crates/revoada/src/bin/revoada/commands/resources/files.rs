@@ -21,6 +21,7 @@ use serde_json::Value;
 
 use super::recognize::{InputFile, foreign_yaml, is_in_folder, recognize};
 use crate::commands::access::permissions;
+use crate::commands::apps::ingress::middlewares::MiddlewareInput;
 use crate::commands::apps::job::compose_document::ComposeDocument;
 use crate::commands::apps::job::input::{ComposeArguments, is_job_file};
 use crate::connect::CommandContext;
@@ -128,6 +129,8 @@ pub struct InputDocuments {
     pub compose: Vec<ComposeInputFile>,
     /// The folder of each job file, by its position among the resources.
     pub job_folders: BTreeMap<usize, PathBuf>,
+    /// The files of Traefik's dynamic configuration.
+    pub middlewares: Vec<MiddlewareInput>,
 }
 
 /// Parses all documents of all files, in order, and those of the files in a folder by their names; none is returned
@@ -144,6 +147,7 @@ pub fn manifests(
         mut resources,
         mut compose,
         mut job_folders,
+        mut middlewares,
     } = InputDocuments::default();
     for path in paths {
         let files = if path.is_dir() {
@@ -155,7 +159,10 @@ pub fn manifests(
             // Whatever is wrong with a manifest, a limit of its size included, is wrong usage: nothing was sent.
             let parsed = match manifest(file) {
                 Ok(parsed) => parsed,
-                Err(error) if !is_compose(file) => return Err(error),
+                Err(error) if !is_compose(file) => {
+                    add_middlewares(&mut middlewares, MiddlewareInput::read(file, namespace)?.ok_or(error)?)?;
+                    continue;
+                }
                 // The project's warnings name this file.
                 Err(_) if files.iter().any(|first| ComposeDocument::is_overridden_by(first, file)) => continue,
                 Err(_) => {
@@ -182,7 +189,20 @@ pub fn manifests(
         resources,
         compose,
         job_folders,
+        middlewares,
     })
+}
+
+fn add_middlewares(all: &mut Vec<MiddlewareInput>, file: MiddlewareInput) -> Result<(), CliError> {
+    if all.iter().any(|other| other.name == file.name) {
+        let message = format!(
+            "two files of middlewares have the name {}, and one would replace the other",
+            file.name
+        );
+        return Err(CliError::invalid(message).hint("rename one of them"));
+    }
+    all.push(file);
+    Ok(())
 }
 
 /// Returns true if a file is a Compose file with services, perhaps with invalid bytes.

@@ -9,7 +9,7 @@ use std::str::FromStr;
 use revoada::client::message::ListedKind;
 use revoada_core::access::resource_of_kind;
 use revoada_core::error::ErrorKind;
-use revoada_core::resource::{KindSelector, ParseSelectorError};
+use revoada_core::resource::{KindSelector, ParseSelectorError, Resource};
 use revoada_core::text::enumerated;
 
 use super::target;
@@ -281,6 +281,36 @@ pub fn well_known() -> impl Iterator<Item = KindSelector> {
     })
 }
 
+/// Returns a kind in lower case and in the usual width, without punctuation and spaces.
+fn folded(kind: &str) -> String {
+    let narrow = |c: char| match c {
+        '\u{ff01}'..='\u{ff5e}' => char::from_u32(u32::from(c) - 0xfee0).unwrap_or(c),
+        _ => c,
+    };
+    let letters = kind.chars().map(narrow).filter(|c| c.is_alphanumeric());
+    letters.flat_map(char::to_lowercase).collect()
+}
+
+/// Refuses a kind that only looks like one of its `apiVersion`. It would be stored, and have no effect.
+pub fn refuse_lookalike(resource: &Resource) -> Result<(), CliError> {
+    let (reference, version) = (&resource.reference, &resource.content["apiVersion"]);
+    if reference.group.is_empty() && version != "v1" {
+        return Ok(());
+    }
+    let wanted = folded(&reference.kind);
+    let mut of_group = well_known().filter(|known| known.group == reference.group);
+    match of_group.find(|known| known.kind != reference.kind && folded(&known.kind) == wanted) {
+        None => Ok(()),
+        Some(known) => {
+            let message = format!(
+                "{reference} is refused: apiVersion {version} has no kind {:?}",
+                reference.kind
+            );
+            Err(CliError::invalid(message).hint(format!("write `kind: {}`", known.kind)))
+        }
+    }
+}
+
 /// Returns true if `typed` is the singular, the plural or a short name of `kind`, in any case.
 pub fn fits(typed: &KindSelector, kind: &KindSelector) -> bool {
     if !typed.group.is_empty() && !typed.group.eq_ignore_ascii_case(&kind.group) {
@@ -299,6 +329,24 @@ pub fn fits(typed: &KindSelector, kind: &KindSelector) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_kind_that_only_looks_like_a_known_one_of_its_version_is_refused() {
+        for (version, kind, hint) in [
+            ("v1", "Pod.", Some("Pod")),
+            ("v1", "POD", Some("Pod")),
+            ("v1", "Ｐｏｄ", Some("Pod")),
+            ("apps/v1", "Stateful-Set", Some("StatefulSet")),
+            ("v1", "Pod", None),
+            ("v1", "Pods", None),
+            ("example.org/v1", "POD", None),
+        ] {
+            let content = serde_json::json!({"apiVersion": version, "kind": kind, "metadata": {"name": "a"}});
+            let resource = Resource::from_content(content, revoada_core::resource::ResourceFormat::Json).unwrap();
+            let found = refuse_lookalike(&resource).err().and_then(|error| error.hint);
+            assert_eq!(found, hint.map(|known| format!("write `kind: {known}`")), "{kind}");
+        }
+    }
 
     fn resolved(typed: &str, there: &str) -> Result<String, String> {
         let there = there.split_whitespace().map(|kind| kind.parse().unwrap()).collect();

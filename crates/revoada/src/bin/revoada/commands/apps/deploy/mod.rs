@@ -26,6 +26,7 @@ use serde_json::json;
 use self::architectures::BuiltServices;
 use self::rollback::EarlierState;
 use super::image::name::CLUSTER_REGISTRY;
+use super::ingress::closures::CloseRoutesAnswer;
 use super::job::api::{self, NamedJob};
 use super::job::input::{ComposeArguments, cannot_run};
 use super::job::lacking_inputs::RemovalAnswer;
@@ -86,6 +87,8 @@ pub struct DeployArguments {
     #[command(flatten)]
     removal: RemovalAnswer,
     #[command(flatten)]
+    closes: CloseRoutesAnswer,
+    #[command(flatten)]
     volumes: VolumeAnswers,
     #[command(flatten)]
     large_paths: LargePaths,
@@ -140,6 +143,9 @@ pub async fn run(context: &CommandContext, arguments: &DeployArguments) -> Comma
     let cluster = compose_cluster::ask(context, &named).await?;
     let prepare = |cluster: &ComposeCluster| document.prepare(&model, compose, namespace, cluster);
     let mut prepared = Box::pin(relative::translate(context, &cluster, prepare)).await?;
+    let changes = Vec::from_iter(cluster.has_ingress.then(|| prepared.as_change()));
+    let tried = Box::pin(arguments.closes.try_routes(context, &changes, *dry_run)).await?;
+    prepared.note_trial(tried, arguments.closes);
     Box::pin(arguments.removal.check(context, &mut prepared, *dry_run)).await?;
     Box::pin(secret::fill_external(context, &mut prepared)).await?;
     let options = RelativeOptions {

@@ -2,8 +2,10 @@
 
 mod certificates;
 mod check;
+pub mod closures;
 mod floating;
 mod list;
+pub mod middlewares;
 mod settings;
 pub mod warnings;
 
@@ -48,6 +50,9 @@ enum IngressSubcommand {
     Disable(settings::DisableArguments),
     /// Tests DNS, ports, certificate and replicas of a route
     Check(check::CheckArguments),
+    /// Lists the middlewares that jobs can share, and who uses them
+    #[command(after_help = "Examples:\n  revoada ingress middlewares\n  revoada ingress middlewares -o json")]
+    Middlewares,
     /// Prints the root certificate of the CA for private names
     #[command(after_help = "Examples:\n  revoada ingress ca > ca.pem\n  revoada ingress ca --rotate > ca.pem")]
     Ca {
@@ -73,6 +78,7 @@ pub async fn run(context: &CommandContext, arguments: IngressArguments) -> Comma
         IngressSubcommand::Enable(arguments) => Box::pin(settings::enable(context, *arguments)).await,
         IngressSubcommand::Disable(arguments) => Box::pin(settings::disable(context, &arguments)).await,
         IngressSubcommand::Check(arguments) => Box::pin(check::run(context, &arguments)).await,
+        IngressSubcommand::Middlewares => Box::pin(middlewares::list(context)).await,
         IngressSubcommand::Ca { rotate: true, yes } => certificates::rotate_local_ca(context, yes)
             .await
             .map(|()| CommandExit::Done),

@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 use super::api::{KIND, NamedJob};
 use super::job_variables::JobFileArguments;
+use crate::commands::apps::ingress::closures::CloseRoutesAnswer;
 use crate::commands::apps::relative::RelativeSteps;
 use crate::failure::CliError;
 
@@ -62,6 +63,10 @@ pub struct PreparedJob {
     pub external_volumes: Vec<String>,
     /// The project of this machine's engine whose volumes are imported first.
     pub old_project: Option<super::volume_checks::OldProject>,
+    /// The user's answer about the routes of other jobs.
+    pub closes: CloseRoutesAnswer,
+    /// The leader has accepted its routes in a trial.
+    pub are_routes_tried: bool,
 }
 
 impl PreparedJob {
@@ -86,8 +91,20 @@ impl PreparedJob {
             secrets: BTreeMap::new(),
             external_volumes: Vec::new(),
             old_project: None,
+            closes: CloseRoutesAnswer::default(),
+            are_routes_tried: false,
             warnings: revoada_agent::refusals_of_nodes(&admitted.job),
         })
+    }
+
+    /// Returns it as an item of the leader's trial of routes.
+    pub fn as_change(&self) -> Value {
+        json!({"Job": self.job})
+    }
+
+    /// Keeps the result of that trial; without one, the answer that the `flag` gives.
+    pub fn note_trial(&mut self, tried: Option<CloseRoutesAnswer>, flag: CloseRoutesAnswer) {
+        (self.closes, self.are_routes_tried) = (tried.unwrap_or(flag), tried.is_some());
     }
 
     /// Returns true if it comes from a Compose file.

@@ -49,6 +49,7 @@ use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
 use crate::commands::access::permissions;
+use crate::commands::apps::ingress::closures::CloseRoutesAnswer;
 use crate::commands::resources::target::NamespaceFilterArguments;
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
@@ -114,6 +115,8 @@ pub enum JobSubcommand {
         /// Also deletes the job and its versions
         #[arg(long)]
         purge: bool,
+        #[command(flatten)]
+        closes: CloseRoutesAnswer,
         /// Skips the confirmation prompt, which appears when only the current context selects the cluster
         #[arg(long)]
         yes: bool,
@@ -207,7 +210,12 @@ pub async fn run(context: &CommandContext, mut arguments: JobArguments) -> Comma
         JobSubcommand::Logs(arguments) => Box::pin(super::logs_exec::logs(context, arguments.into())).await,
         JobSubcommand::History(job) => Box::pin(history::run(context, &job)).await,
         JobSubcommand::Rollback(arguments) => Box::pin(rollback::run(context, arguments, false)).await,
-        JobSubcommand::Stop { job, purge, yes } => stop(context, &job, purge, yes).await,
+        JobSubcommand::Stop {
+            job,
+            purge,
+            closes,
+            yes,
+        } => stop(context, &job, purge, closes, yes).await,
         JobSubcommand::Scale { job, words, yes } => scale(context, &job, &words, yes).await,
         JobSubcommand::Restart { job, group, alloc } => {
             restart(context, &job, group.as_deref(), alloc.as_deref()).await
@@ -253,17 +261,24 @@ fn print_result(context: &CommandContext, job: &NamedJob, mut fields: Value, sen
     Ok(CommandExit::Done)
 }
 
-async fn stop(context: &CommandContext, job: &NamedJob, purge: bool, yes: bool) -> CommandOutcome {
+async fn stop(
+    context: &CommandContext,
+    job: &NamedJob,
+    purge: bool,
+    mut closes: CloseRoutesAnswer,
+    yes: bool,
+) -> CommandOutcome {
     job.read(context).await?;
     let action = if purge { "deleted" } else { "stopped" };
     context
         .confirm_target(&format!("the job {:?} will be {action}", job.name), yes)
         .await?;
     let revision = if purge {
-        let purged = submit::purge(context, job, None, false).await?;
+        let purged = submit::purge(context, job, None, false, closes).await?;
         purged.ok_or_else(|| job.missing())?
     } else {
-        let stopped: JobChange = job.call(context, NomadRequest::delete(&["job", &job.name])).await?;
+        let request = job.scoped(NomadRequest::delete(&["job", &job.name]));
+        let stopped: JobChange = closes.call(context, request, false).await?;
         stopped.job_modify_index
     };
     print_result(context, job, json!({"action": action, "revision": revision}), action)

@@ -19,6 +19,7 @@ use serde_json::{Map, Value, json};
 use super::api::{self, KIND, NamedJob, if_found};
 use super::input::PreparedJob;
 use super::placement;
+use crate::commands::apps::ingress::closures::CloseRoutesAnswer;
 use crate::connect::CommandContext;
 use crate::failure::CliError;
 use crate::output::{note, printable};
@@ -194,7 +195,10 @@ async fn plan(
         .iter()
         .filter(|name| !is_imported(name))
         .collect();
-    let body = json!({"Job": prepared.job, "Diff": true, "AsSubmission": true, "ExternalVolumes": external});
+    let body = json!({
+        "Job": prepared.job, "Diff": true, "AsSubmission": true, "ExternalVolumes": external,
+        "RoutesTried": prepared.are_routes_tried,
+    });
     let request = NomadRequest::put(&["job", &named.name, "plan"], &body).repeatable();
     let answer = match named.call(context, request).await {
         // A leader of 0.8.0 plans nothing in a namespace that only the submission will create.
@@ -237,7 +241,9 @@ pub async fn node_for_volume(
     of_image: Option<&VolumeOfImage>,
 ) -> Result<String, CliError> {
     let named = &prepared.named;
-    let body = json!({"Job": prepared.job, "NodeForVolume": volume, "Image": of_image});
+    let body = json!({
+        "Job": prepared.job, "NodeForVolume": volume, "Image": of_image, "RoutesTried": prepared.are_routes_tried,
+    });
     let request = NomadRequest::put(&["job", &named.name, "plan"], &body).repeatable();
     let plan: Value = named.call(context, request).await?;
     Ok(plan["NodeForVolume"].as_str().unwrap_or_default().to_owned())
@@ -284,7 +290,8 @@ async fn register(
         "EnforceIndex": if_revision.is_some(), "JobModifyIndex": if_revision.unwrap_or_default(),
         "ExternalVolumes": prepared.external_volumes,
     });
-    let answer: JobChange = named.call(context, NomadRequest::put(&["jobs"], &body)).await?;
+    let request = prepared.closes.add_to(NomadRequest::put(&["jobs"], &body));
+    let answer: JobChange = named.call(context, request).await?;
     match &former {
         Some(former) => {
             let mut unused = secret_paths(former);
@@ -481,6 +488,7 @@ pub async fn purge(
     named: &NamedJob,
     if_revision: Option<u64>,
     dry_run: bool,
+    mut closes: CloseRoutesAnswer,
 ) -> Result<Option<u64>, CliError> {
     let Some(job) = named.find(context).await? else {
         return Ok(None);
@@ -496,7 +504,7 @@ pub async fn purge(
         return Ok(Some(revision));
     }
     let request = NomadRequest::delete(&["job", &named.name]).with("purge", "true");
-    let answer: JobChange = named.call(context, request).await?;
+    let answer: JobChange = closes.call(context, named.scoped(request), false).await?;
     delete_variables(context, named, &secret_paths(&job)).await?;
     Ok(Some(answer.job_modify_index))
 }

@@ -14,6 +14,8 @@ use super::input::{PreparedJob, is_job_file, prepare_job_file};
 use super::resource_notes;
 use super::runners::{WorkRunners, is_work};
 use super::volume_checks::VolumeChecks;
+use crate::commands::apps::ingress::closures::CloseRoutesAnswer;
+use crate::commands::apps::ingress::middlewares::MiddlewareInput;
 use crate::commands::apps::relative::{self, RelativeOptions};
 use crate::commands::resources::apply::ApplyArguments;
 use crate::commands::resources::files::{ComposeInputFile, InputDocuments};
@@ -27,6 +29,8 @@ pub enum ApplyStep {
     Resources(Vec<Resource>),
     /// A job.
     Job(Box<PreparedJob>),
+    /// A file of middlewares, with the user's answer about the routes that use them.
+    Middlewares(MiddlewareInput, CloseRoutesAnswer),
 }
 
 /// The validated input of `apply`.
@@ -51,13 +55,23 @@ impl AppliedWork {
             resources,
             compose,
             job_folders,
+            middlewares,
         } = documents;
         let job_files: Vec<&Resource> = resources.iter().filter(|one| is_job_file(one)).collect();
         for warning in arguments.variables.check(&job_files)? {
             context.out.warn(&printable(&warning));
         }
         let mut work = Self::default();
+        if !middlewares.is_empty() {
+            super::api::require(context).await?;
+        }
+        // They come first, because the jobs may use them.
+        let files = middlewares
+            .into_iter()
+            .map(|file| ApplyStep::Middlewares(file, arguments.closes));
+        work.steps.extend(files);
         if compose.is_empty()
+            && work.steps.is_empty()
             && !resources
                 .iter()
                 .any(|one| is_work(one) || resource_notes::is_known(one))
@@ -133,7 +147,27 @@ impl AppliedWork {
                 None => {}
             }
         }
+        Box::pin(work.try_routes(context, arguments)).await?;
         Ok(work)
+    }
+
+    /// Refuses the whole input if one of its jobs or files would close a route.
+    async fn try_routes(&mut self, context: &CommandContext, arguments: &ApplyArguments) -> Result<(), CliError> {
+        let changes = self.steps.iter().filter_map(|step| match step {
+            ApplyStep::Resources(_) => None,
+            ApplyStep::Job(job) => Some(job.as_change()),
+            ApplyStep::Middlewares(file, _) => Some(file.as_change()),
+        });
+        let (changes, flag) = (Vec::from_iter(changes), arguments.closes);
+        let tried = flag.try_routes(context, &changes, arguments.dry_run).await?;
+        for step in &mut self.steps {
+            match step {
+                ApplyStep::Resources(_) => {}
+                ApplyStep::Job(job) => job.note_trial(tried, flag),
+                ApplyStep::Middlewares(_, closes) => *closes = tried.unwrap_or(flag),
+            }
+        }
+        Ok(())
     }
 
     fn add(&mut self, resource: Resource, runners: WorkRunners) {

@@ -19,6 +19,7 @@ use tokio::sync::oneshot;
 use super::copies::{self, ReplicaCopy};
 use super::folders::unsendable;
 use super::live_replicas;
+use crate::commands::apps::ingress::closures::CloseRoutesAnswer;
 use crate::commands::apps::job::api::NamedJob;
 use crate::commands::apps::job::input::PreparedJob;
 use crate::commands::apps::job::rollout::progress;
@@ -139,7 +140,7 @@ impl RelativeSteps {
         let stored = named.find(context).await?;
         expect_revision(if_revision, stored.as_ref().map_or(0, |job| job.job_modify_index))?;
         let running = stored.filter(|job| !job.stop).map(|job| job.version);
-        let stop = NomadRequest::delete(&["job", &named.name]).repeatable();
+        let stop = CloseRoutesAnswer::YES.add_to(NomadRequest::delete(&["job", &named.name]).repeatable());
         let stopped: JobChange = named.call(context, stop).await?;
         if let Err(error) = Box::pin(import_copies(context, prepared, &copies.0, &of_copies)).await {
             return Err(start_again(context, named, running, error).await);

@@ -121,6 +121,7 @@ impl LargePaths {
         for step in &work.steps {
             match step {
                 ApplyStep::Job(prepared) => jobs.push(prepared.job.clone()),
+                ApplyStep::Middlewares(..) => {}
                 ApplyStep::Resources(resources) => {
                     for pod in resources.iter().filter(|one| work.has_pods && is_work(one)) {
                         let mut job = PodJob::outline(&pod.content);
