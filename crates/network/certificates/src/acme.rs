@@ -18,6 +18,8 @@ use crate::{CertificateSettings, KeyedCertificate, LETS_ENCRYPT};
 
 /// The page with the current terms of Let's Encrypt.
 const LETS_ENCRYPT_TERMS: &str = "https://letsencrypt.org/repository/";
+/// The reason of an attempt that has ended before its order.
+pub(crate) const CA_IS_SLOW: &str = "the CA is still working on the order";
 const PROBLEM_PREFIX: &str = "urn:ietf:params:acme:error:";
 
 /// A failed attempt to get a certificate.
@@ -27,8 +29,10 @@ pub struct AcmeFailure {
     pub(crate) reason: String,
     /// The CA has refused, which ends the order. After any other failure the order can continue.
     pub(crate) is_refusal: bool,
-    /// The CA does not know the account any more.
+    /// The CA does not know the account any more, or has deactivated it.
     pub(crate) is_account_lost: bool,
+    /// The CA has denied a request to the account. It may deny only that request, or all.
+    pub(crate) is_unauthorized: bool,
     /// The pause that the CA asks for.
     pub(crate) retry_after_ms: u64,
 }
@@ -39,6 +43,7 @@ impl AcmeFailure {
             reason: reason.into(),
             is_refusal: false,
             is_account_lost: false,
+            is_unauthorized: false,
             retry_after_ms: 0,
         }
     }
@@ -66,6 +71,7 @@ impl From<&Problem> for AcmeFailure {
             reason: format!("the CA reports: {} ({kind})", details.join("; ")),
             is_refusal: !is_account_lost && !matches!(kind, "badNonce" | "serverInternal"),
             is_account_lost,
+            is_unauthorized: kind == "unauthorized",
             retry_after_ms: 0,
         }
     }
@@ -86,26 +92,73 @@ impl From<Error> for AcmeFailure {
 pub(crate) struct StoredAccount {
     directory: String,
     email: Option<String>,
+    /// The key id of its external account; empty for none. Version 0.8.0 has not recorded it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    external_key_id: Option<String>,
     /// Its address and its key, in the JSON of instant-acme.
     credentials: String,
 }
 
-/// Opens the stored account, or creates one if that is for another CA. Returns it with the record to store.
+fn external_key_id(settings: &CertificateSettings) -> &str {
+    settings.external_account.as_ref().map_or("", |one| &one.key_id)
+}
+
+impl StoredAccount {
+    /// Returns the record to keep with these settings: none without a CA. An unknown key id is taken to be the present one,
+    /// because many CAs accept external credentials only once.
+    pub fn kept_with(&self, settings: &CertificateSettings) -> Option<Self> {
+        let mut kept = settings.directory().map(|_| self.clone())?;
+        kept.external_key_id
+            .get_or_insert_with(|| external_key_id(settings).to_owned());
+        Some(kept)
+    }
+
+    /// Returns true if both are records of one account.
+    pub fn is_same_account(&self, other: &Self) -> bool {
+        self.credentials == other.credentials
+    }
+}
+
+/// Sends the contact to the CA. Every account may do that, so a denial means that the account is deactivated or revoked (RFC
+/// 8555, section 7.3.6).
+pub(crate) async fn send_contact(account: &Account, settings: &CertificateSettings) -> Result<(), AcmeFailure> {
+    let contact = contact_of(settings);
+    let sent = account.update_contacts(contact.as_deref().as_slice()).await;
+    sent.map_err(|error| match AcmeFailure::from(error) {
+        denied if denied.is_unauthorized => AcmeFailure {
+            is_account_lost: true,
+            ..AcmeFailure::temporary(format!(
+                "the account is no longer valid, so the next attempt creates one; {}",
+                denied.reason
+            ))
+        },
+        other => other,
+    })
+}
+
+fn contact_of(settings: &CertificateSettings) -> Option<String> {
+    settings.email.as_ref().map(|email| format!("mailto:{email}"))
+}
+
+/// Opens the stored account, or creates one if that is for another CA or another external account. Returns it with the record to
+/// store.
 pub(crate) async fn open_account(
     client: &CaClient,
     settings: &CertificateSettings,
     stored: Option<&StoredAccount>,
 ) -> Result<(Account, StoredAccount), AcmeFailure> {
     let builder = Account::builder_with_http(Box::new(client.clone()));
-    let contact = settings.email.as_ref().map(|email| format!("mailto:{email}"));
+    let (contact, key_id) = (contact_of(settings), external_key_id(settings));
     let contact: Vec<&str> = contact.as_deref().into_iter().collect();
-    let stored = stored.filter(|stored| stored.directory == client.directory());
+    let stored = stored.filter(|stored| {
+        stored.directory == client.directory() && stored.external_key_id.as_ref().is_none_or(|own| own == key_id)
+    });
     let (account, credentials) = match stored {
         Some(stored) => {
             let credentials = serde_json::from_str(&stored.credentials).map_err(Error::Json)?;
             let account = builder.from_credentials(credentials).await?;
             if stored.email != settings.email {
-                account.update_contacts(&contact).await?;
+                send_contact(&account, settings).await?;
             }
             (account, stored.credentials.clone())
         }
@@ -128,6 +181,7 @@ pub(crate) async fn open_account(
     let stored = StoredAccount {
         directory: client.directory().to_owned(),
         email: settings.email.clone(),
+        external_key_id: Some(key_id.to_owned()),
         credentials,
     };
     Ok((account, stored))

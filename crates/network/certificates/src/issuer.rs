@@ -21,7 +21,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::{Notify, watch};
 
 use self::state::{IssuerState, RecordChanges};
-use crate::acme::{self, AcmeFailure, CaClient, CertificateOrder, OrderProgress, StoredAccount};
+use crate::acme::{self, AcmeFailure, CA_IS_SLOW, CaClient, CertificateOrder, OrderProgress, StoredAccount};
 use crate::names::without_wildcard;
 use crate::plan::{self, CertificateStep};
 use crate::record::{CertificateRecord, IssuedCertificate, PendingOrder};
@@ -35,6 +35,8 @@ const ACCOUNT: &str = "account";
 const HOST_PREFIX: &str = "host/";
 /// The most host names for which the CA is asked at the same time.
 const ORDERS_MAX: usize = 4;
+/// An order is given up after this many failed attempts in a row, which take 16 hours or more.
+const ORDER_ATTEMPTS_MAX: u32 = 100;
 /// The interval at which the issuer looks for work that has become due.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -208,10 +210,25 @@ impl CertificateIssuer {
             Some(local_ca) => local_ca,
             None => self.create_local_ca(now_ms).await?,
         };
+        self.settle_account().await?;
         let changes = self.state.lock().changes(&local_ca, now_ms);
         let is_changed = !changes.is_empty();
         self.commit(changes).await?;
         Ok(is_changed)
+    }
+
+    /// Brings the record of the account in line with the settings, unless an order is opening the account.
+    async fn settle_account(&self) -> Result<(), IssuerStopped> {
+        let demand = self.state.lock().demand.clone();
+        let Ok(mut stored) = self.account.try_lock() else {
+            return Ok(());
+        };
+        let kept = stored.as_ref().and_then(|stored| stored.kept_with(&demand.settings));
+        if kept != *stored {
+            self.write(vec![RecordWrite::of(ACCOUNT, kept.as_ref())]).await?;
+            *stored = kept;
+        }
+        Ok(())
     }
 
     async fn write(&self, writes: Vec<RecordWrite>) -> Result<(), IssuerStopped> {
@@ -286,14 +303,21 @@ impl CertificateIssuer {
         }
     }
 
-    async fn open_account(&self, client: &CaClient, settings: &CertificateSettings) -> Result<Account, AcmeFailure> {
+    /// Returns the account with its record. After the loss of an account, the next call creates one.
+    async fn open_account(
+        &self,
+        client: &CaClient,
+        settings: &CertificateSettings,
+    ) -> Result<(Account, StoredAccount), AcmeFailure> {
         let mut stored = self.account.lock().await;
-        let (account, next) = acme::open_account(client, settings, stored.as_ref()).await?;
+        let opened = acme::open_account(client, settings, stored.as_ref()).await;
+        stored.take_if(|_| opened.as_ref().is_err_and(|failure| failure.is_account_lost));
+        let (account, next) = opened?;
         if stored.as_ref() != Some(&next) {
             self.write(vec![RecordWrite::of(ACCOUNT, Some(&next))]).await?;
-            *stored = Some(next);
+            *stored = Some(next.clone());
         }
-        Ok(account)
+        Ok((account, next))
     }
 
     /// Makes one attempt to get a certificate, and stores its outcome.
@@ -304,18 +328,20 @@ impl CertificateIssuer {
             Ok(_) => tracing::info!(host, "received a certificate"),
             Err(failure) => tracing::warn!(host, reason = ?failure.reason, "cannot get a certificate"),
         }
-        if outcome.as_ref().is_err_and(|failure| failure.is_account_lost) {
-            // The next attempt creates an account, whose record replaces this one's.
-            *self.account.lock().await = None;
-        }
         self.update(host, |record| match outcome {
             Ok(certificate) => {
                 record.issued = Some(IssuedCertificate::new(settings.directory(), certificate, now_ms));
                 (record.order, record.failure) = (None, None);
             }
-            Err(failure) => {
-                record.failure = Some(plan::after_failure(record.failure.as_ref(), &failure, settings, now_ms));
-                record.order.take_if(|_| failure.is_refusal || failure.is_account_lost);
+            Err(mut failure) => {
+                // CAs limit new accounts, so a second loss waits as long as a refusal.
+                failure.is_refusal |= failure.is_account_lost && record.failure.is_some();
+                let failed = plan::after_failure(record.failure.as_ref(), &failure, settings, now_ms);
+                let is_stuck = failed.count.is_multiple_of(ORDER_ATTEMPTS_MAX);
+                record
+                    .order
+                    .take_if(|_| failure.is_refusal || failure.is_account_lost || is_stuck);
+                record.failure = Some(failed);
             }
         })
         .await
@@ -328,19 +354,32 @@ impl CertificateIssuer {
             issued.directory.as_deref() == settings.directory() && issued.ask_ms.is_some() && record.failure.is_none()
         });
         let attempt = async {
-            let account = self.open_account(&client, settings).await?;
+            let (account, stored) = self.open_account(&client, settings).await?;
             let order = CertificateOrder {
                 host,
                 account: &account,
-                directory: client.directory(),
+                client: &client,
+                was_slow: record.failure.as_ref().is_some_and(|last| last.reason == CA_IS_SLOW),
                 settings,
                 replaces: replaces.map(|issued| &issued.certificate),
                 progress: self,
             };
-            order.run(record.order.clone()).await
+            let mut failure = match order.run(record.order.clone()).await {
+                Ok(certificate) => return Ok(certificate),
+                Err(failure) => failure,
+            };
+            if failure.is_unauthorized {
+                let denied = acme::send_contact(&account, settings).await.err();
+                failure = denied.filter(|denied| denied.is_account_lost).unwrap_or(failure);
+            }
+            if failure.is_account_lost {
+                // Another order may have replaced it already.
+                self.account.lock().await.take_if(|now| now.is_same_account(&stored));
+            }
+            Err(failure)
         };
         attempt.await.map_err(|failure| AcmeFailure {
-            retry_after_ms: client.retry_after_ms(),
+            retry_after_ms: client.retry_after_ms().max(failure.retry_after_ms),
             ..failure
         })
     }
@@ -351,7 +390,7 @@ impl CertificateIssuer {
         };
         let asking = async {
             let client = CaClient::of(settings, self.cluster.proxies())?;
-            let account = self.open_account(&client, settings).await?;
+            let (account, _) = self.open_account(&client, settings).await?;
             acme::renewal_advice(&account, &issued.certificate).await
         };
         let (advice, now_ms) = (asking.await, self.cluster.now_ms());

@@ -126,6 +126,7 @@ impl CertificateStatus {
     /// Returns a few words for a table, such as "renews in 58 days".
     pub fn summary(&self, now_ms: u64) -> String {
         match (self.expires_ms, self.renews_ms) {
+            (None, _) if self.error.as_deref() == Some(crate::acme::CA_IS_SLOW) => "ordering".to_owned(),
             (None, _) if self.retries_ms.is_some() => "order failed".to_owned(),
             (None, _) if self.error.is_some() => "missing".to_owned(),
             (None, _) => "ordering".to_owned(),

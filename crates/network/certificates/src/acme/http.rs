@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use hyper::header::{HeaderValue, RETRY_AFTER, USER_AGENT};
 use hyper::{Request, Response, StatusCode};
 use instant_acme::{BodyWrapper, BytesResponse, Error, HttpClient};
+use revoada_core::timestamp::milliseconds;
 use revoada_net::http_body::read_within;
 use revoada_net::http_client::HttpCause;
 use revoada_net::outbound_url::WebUrl;
@@ -32,6 +33,23 @@ struct CaUnreachable {
     source: HttpCause,
 }
 
+/// An answer of a gateway in front of the CA.
+#[derive(Debug, thiserror::Error)]
+#[error("the CA at {authority} is unavailable: it answers with {status}")]
+struct CaUnavailable {
+    authority: String,
+    status: StatusCode,
+}
+
+/// Reads `Retry-After`, which has a number of seconds or a date (RFC 9110, section 10.2.3).
+fn retry_after(response: &Response<Bytes>) -> Option<Duration> {
+    let text = response.headers().get(RETRY_AFTER)?.to_str().ok()?.trim();
+    match text.parse() {
+        Ok(seconds) => Some(Duration::from_secs(seconds)),
+        Err(_) => (httpdate::parse_http_date(text).ok()?.duration_since(SystemTime::now())).ok(),
+    }
+}
+
 /// The client of one CA. Cloning it is cheap.
 #[derive(Clone)]
 pub(crate) struct CaClient {
@@ -39,6 +57,8 @@ pub(crate) struct CaClient {
     web: Arc<WebClient>,
     /// The pause that the CA has asked for when it last turned a request away.
     retry_after_ms: Arc<AtomicU64>,
+    /// The pause that its last answer has asked for.
+    poll_after_ms: Arc<AtomicU64>,
 }
 
 impl CaClient {
@@ -52,6 +72,7 @@ impl CaClient {
             directory: directory.into(),
             web: Arc::new(WebClient::new(proxies, trust)),
             retry_after_ms: Arc::default(),
+            poll_after_ms: Arc::default(),
         })
     }
 
@@ -63,6 +84,11 @@ impl CaClient {
         self.retry_after_ms.load(Ordering::Relaxed)
     }
 
+    /// Returns the pause that the CA wants before the next look at an order; zero if it has named none.
+    pub fn poll_after(&self) -> Duration {
+        Duration::from_millis(self.poll_after_ms.load(Ordering::Relaxed))
+    }
+
     pub async fn read_directory(&self) -> Result<Value, Error> {
         let request = Request::get(self.directory()).body(BodyWrapper::default())?;
         Ok(serde_json::from_slice(self.send(request).await?.body())?)
@@ -70,13 +96,17 @@ impl CaClient {
 
     async fn send(&self, request: Request<BodyWrapper<Bytes>>) -> Result<Response<Bytes>, Error> {
         let authority = request.uri().authority().map(ToString::to_string).unwrap_or_default();
-        let sent = self.exchange(request).await;
-        let response = sent.map_err(|source| Error::Other(Box::new(CaUnreachable { authority, source })))?;
-        if let StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE = response.status() {
-            let header = response.headers().get(RETRY_AFTER);
-            let seconds = header.and_then(|value| value.to_str().ok()?.trim().parse::<u64>().ok());
-            self.retry_after_ms
-                .store(seconds.unwrap_or(0).saturating_mul(1_000), Ordering::Relaxed);
+        let response = match self.exchange(request).await {
+            Ok(response) => response,
+            Err(source) => return Err(Error::Other(Box::new(CaUnreachable { authority, source }))),
+        };
+        let (status, pause_ms) = (response.status(), retry_after(&response).map_or(0, milliseconds));
+        self.poll_after_ms.store(pause_ms, Ordering::Relaxed);
+        if status == StatusCode::TOO_MANY_REQUESTS || status.is_server_error() {
+            self.retry_after_ms.store(pause_ms, Ordering::Relaxed);
+            if !serde_json::from_slice(response.body()).is_ok_and(|problem: Value| problem["type"].is_string()) {
+                return Err(Error::Other(Box::new(CaUnavailable { authority, status })));
+            }
         }
         Ok(response)
     }

@@ -7,17 +7,21 @@ use instant_acme::{
     Account, AuthorizationStatus, ChallengeStatus, ChallengeType, Error, Identifier, NewOrder, Order, OrderStatus,
 };
 use rcgen::{CertificateParams, DistinguishedName, KeyPair};
+use revoada_core::timestamp::milliseconds;
 use revoada_net::backoff::Backoff;
 use tokio::time::Instant;
 
-use super::{AcmeFailure, dns_program, identifier_of, kind_of};
+use super::{AcmeFailure, CA_IS_SLOW, CaClient, dns_program, identifier_of, kind_of};
 use crate::record::{PendingChallenge, PendingOrder};
 use crate::{CertificateSettings, KeyedCertificate};
 
 /// The pauses between two looks at an order on which the CA works.
 const POLL: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(5));
-/// The time that the CA has to validate a name, and again to issue the certificate.
-const CA_TIMEOUT: Duration = Duration::from_secs(300);
+/// The time for which an attempt waits for the CA to validate a name, and again to issue the certificate. A later attempt
+/// continues the order, and other names have their turn meanwhile.
+const WAIT_MAX: Duration = Duration::from_secs(120);
+/// The longest pause between two looks at an order. Some CAs ask for a day, and finish much sooner.
+const POLL_PAUSE_MAX: Duration = Duration::from_secs(3_600);
 
 /// The receiver of an order's steps.
 #[async_trait]
@@ -33,7 +37,9 @@ pub(crate) trait OrderProgress: Sync {
 pub(crate) struct CertificateOrder<'a> {
     pub host: &'a str,
     pub account: &'a Account,
-    pub directory: &'a str,
+    pub client: &'a CaClient,
+    /// The last attempt has ended while the CA was working on the order.
+    pub was_slow: bool,
     pub settings: &'a CertificateSettings,
     /// The certificate that the new one replaces. CAs exempt such orders from their limits.
     pub replaces: Option<&'a KeyedCertificate>,
@@ -62,15 +68,16 @@ impl CertificateOrder<'_> {
 
     async fn resume(&self, pending: Option<PendingOrder>) -> Result<Option<(Order, PendingOrder)>, AcmeFailure> {
         let Some(pending) = pending else { return Ok(None) };
-        if pending.directory == self.directory {
+        if pending.directory == self.client.directory() {
             match self.account.order(pending.url.clone()).await {
                 Ok(mut order) => {
-                    if order.state().status != OrderStatus::Invalid {
+                    // The late refusal of a slow CA has to be reported, and to count.
+                    if order.state().status != OrderStatus::Invalid || self.was_slow {
                         return Ok(Some((order, pending)));
                     }
                 }
                 // The CA has forgotten the order, or it belongs to a former account.
-                Err(Error::Api(problem)) if matches!(problem.status, Some(403 | 404)) => {}
+                Err(Error::Api(problem)) if matches!(problem.status, Some(401 | 403 | 404)) => {}
                 Err(error) => return Err(error.into()),
             }
         }
@@ -98,7 +105,7 @@ impl CertificateOrder<'_> {
             },
         };
         let pending = PendingOrder {
-            directory: self.directory.to_owned(),
+            directory: self.client.directory().to_owned(),
             url: order.url().to_owned(),
             key,
             challenge: None,
@@ -145,7 +152,7 @@ impl CertificateOrder<'_> {
             }
             challenge.set_ready().await?;
         }
-        wait_while(order, OrderStatus::Pending).await
+        wait_while(self.client, order, OrderStatus::Pending).await
     }
 
     /// Deletes the DNS record of an order. One that stays does no harm.
@@ -163,7 +170,7 @@ impl CertificateOrder<'_> {
                 .finalize_csr(&signing_request(self.host, &key).map_err(key_failure)?)
                 .await?;
         }
-        wait_while(order, OrderStatus::Processing).await?;
+        wait_while(self.client, order, OrderStatus::Processing).await?;
         let chain = order.certificate().await?.unwrap_or_default();
         let unusable =
             |why: &dyn std::fmt::Display| AcmeFailure::refusal(format!("the CA's certificate cannot be used: {why}"));
@@ -181,17 +188,19 @@ fn signing_request(host: &str, key: &str) -> Result<Vec<u8>, rcgen::Error> {
     Ok(parameters.serialize_request(&KeyPair::from_pem(key)?)?.der().to_vec())
 }
 
-/// Waits until an order has left a status. Fails with the CA's reason if the order has become invalid.
-async fn wait_while(order: &mut Order, status: OrderStatus) -> Result<(), AcmeFailure> {
-    let (mut pauses, deadline) = (POLL, Instant::now() + CA_TIMEOUT);
+/// Waits until an order has left a status, with the pauses that the CA asks for (RFC 8555, section 7.4). Fails with the CA's
+/// reason if the order has become invalid.
+async fn wait_while(client: &CaClient, order: &mut Order, status: OrderStatus) -> Result<(), AcmeFailure> {
+    let (mut pauses, deadline) = (POLL, Instant::now() + WAIT_MAX);
     while order.state().status == status {
-        if Instant::now() >= deadline {
-            let seconds = CA_TIMEOUT.as_secs();
-            return Err(AcmeFailure::refusal(format!(
-                "the CA has not finished the order within {seconds} seconds"
-            )));
+        let asked = client.poll_after().min(POLL_PAUSE_MAX);
+        if Instant::now() + asked >= deadline {
+            return Err(AcmeFailure {
+                retry_after_ms: milliseconds(asked),
+                ..AcmeFailure::temporary(CA_IS_SLOW)
+            });
         }
-        pauses.wait().await;
+        tokio::join!(pauses.wait(), tokio::time::sleep(asked));
         order.refresh().await?;
     }
     if order.state().status != OrderStatus::Invalid {

@@ -1,5 +1,6 @@
 //! The issuer against a real CA, with its records in memory.
 
+mod other_cas;
 mod pebble;
 
 use std::collections::BTreeMap;
