@@ -124,6 +124,9 @@ impl ReleaseFolderError {
                 "{save}; or pass --sandbox-image with an image that the nodes can pull"
             )),
             Self::UnnamedImage => Some(save),
+            Self::OtherArchitecture { name, architecture } if name == SANDBOX_ARCHIVE => Some(format!(
+                "run `docker pull --platform linux/{architecture} {SANDBOX_IMAGE}`; then {save}"
+            )),
             Self::OtherArchitecture { architecture, .. }
             | Self::Contents {
                 source: ContentsError::OtherArchitecture { architecture, .. },
@@ -157,8 +160,14 @@ pub fn read_folder(folder: &Path, request: &FolderRequest<'_>) -> Result<Kuberne
         name.clone_into(&mut release.sandbox_image);
     } else if reader.has(SANDBOX_ARCHIVE) {
         let path = folder.join(SANDBOX_ARCHIVE);
-        let name = sandbox::image_in(&path).map_err(unreadable(&path))?;
-        release.sandbox_image = name.ok_or(ReleaseFolderError::UnnamedImage)?;
+        let image = sandbox::image_in(&path).map_err(unreadable(&path))?;
+        if !image.architectures.is_empty() && !image.architectures.contains(&request.architecture.to_string()) {
+            return Err(ReleaseFolderError::OtherArchitecture {
+                name: SANDBOX_ARCHIVE.to_owned(),
+                architecture: request.architecture,
+            });
+        }
+        release.sandbox_image = image.name.ok_or(ReleaseFolderError::UnnamedImage)?;
     }
     release.validate()?;
     Ok(release)

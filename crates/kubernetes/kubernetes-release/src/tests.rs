@@ -61,7 +61,10 @@ fn complete_folder() -> tempfile::TempDir {
     for (part, version) in ReleasePart::PINNED {
         publish_part(folder.path(), part, &version.to_string());
     }
-    let image = archive(&[("manifest.json", br#"[{"RepoTags": ["localhost/pause:1"]}]"#)]);
+    let image = archive(&[
+        ("1.json", br#"{"architecture": "amd64", "rootfs": {}}"#),
+        ("manifest.json", br#"[{"RepoTags": ["localhost/pause:1"]}]"#),
+    ]);
     fs::write(folder.path().join("pause.tar"), image).unwrap();
     folder
 }
@@ -118,6 +121,13 @@ fn each_defect_of_a_folder_is_named() {
             "lacks runc.sha256sum",
         ),
         (&|at| fs::remove_file(at.join("pause.tar")).unwrap(), "lacks pause.tar"),
+        (
+            &|at| {
+                let configuration = br#"{"architecture": "arm64", "rootfs": {}}"#;
+                fs::write(at.join("pause.tar"), archive(&[("blobs/sha256/1", configuration)])).unwrap();
+            },
+            "pause.tar is for another architecture than amd64",
+        ),
         (
             &|at| fs::rename(at.join("runc.amd64"), at.join("runc.arm64")).unwrap(),
             "runc.arm64 is for another",

@@ -55,7 +55,7 @@ impl ReleasePart {
     pub const PINNED: [(Self, PartVersion); 5] = [
         (Self::Kubernetes, PartVersion::new(1, 36, 3)),
         (Self::Coredns, PartVersion::new(1, 15, 0)),
-        (Self::Containerd, PartVersion::new(2, 2, 10)),
+        (Self::Containerd, PartVersion::new(2, 3, 9)),
         (Self::Runc, PartVersion::new(1, 5, 2)),
         (Self::CniPlugins, PartVersion::new(1, 9, 1)),
     ];

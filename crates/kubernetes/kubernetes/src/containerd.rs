@@ -123,7 +123,7 @@ fn claim(folder: &Path) -> io::Result<()> {
     files::put(&Path::new(STATE).join(OWNER), &folder.to_string_lossy())
 }
 
-/// Renders its configuration. Other Pod networks put their plugins into `/opt/cni/bin`.
+/// Renders its configuration. Other Pod networks put their plugins into `/opt/cni/bin`. The OOM score is that of upstream's unit.
 fn configuration(folder: &Path, programs: &ProgramFolder, sandbox_image: &str, has_systemd: bool) -> String {
     // A string of JSON is one of TOML too.
     let quoted = |path: &Path| Value::from(path.to_string_lossy());
@@ -144,6 +144,7 @@ version = 3
 root = {root}
 state = "{STATE}"
 imports = [{imports}]
+oom_score = -999
 disabled_plugins = ["io.containerd.internal.v1.opt"]
 
 [grpc]

@@ -48,7 +48,7 @@ Examples:
   revoada kubernetes download ./files --architecture arm64
 
 Add the sandbox image, and pass the folder to `init --from`:
-  docker pull registry.k8s.io/pause:3.10.1
+  docker pull --platform linux/amd64 registry.k8s.io/pause:3.10.1
   docker save -o files/pause.tar registry.k8s.io/pause:3.10.1")]
 struct DownloadArguments {
     /// Folder for the files and their checksums
