@@ -1,5 +1,7 @@
 //! The refusal of closed routes, and the middlewares that a namespace shares.
 
+use std::collections::BTreeSet;
+
 use revoada_core::FeatureLevel;
 use revoada_routes::Middleware;
 

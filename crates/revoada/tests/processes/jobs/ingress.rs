@@ -124,14 +124,29 @@ async fn a_trial_cluster_serves_https_labels_and_ports_until_the_ingress_is_disa
     type_ingress_page(&machine).await;
 
     machine.rig.file("compose.yaml", LABELS);
-    let applied = succeeds(machine.run("revoada apply -f compose.yaml"));
-    assert!(
-        applied.contains("router admin: the route answers 503: the middleware auth@file"),
-        "{applied}"
-    );
+    let refuses = |line: &str, reason: &str| {
+        let output = machine.run(line);
+        let is_refused = output.status.code() == Some(2) && printed(&output).contains(reason);
+        assert!(is_refused, "{line}: {}", printed(&output));
+    };
+    for line in ["revoada deploy", "revoada apply -f compose.yaml --dry-run"] {
+        refuses(
+            line,
+            "router admin: the route would answer 503: the middleware auth@file",
+        );
+    }
+    let office = "http: {middlewares: {auth: {ipAllowList: {sourceRange: [192.0.2.0/24]}}}}";
+    machine.rig.file("dynamic.yml", office);
+    succeeds(machine.run("revoada apply -f compose.yaml -f dynamic.yml --dry-run"));
+    succeeds(machine.run("revoada apply -f compose.yaml -f dynamic.yml"));
     let get = |path: &str| format!("curl -sS -w 'status %{{http_code}}' -H 'Host: a.test' http://127.0.0.1:8080{path}");
     machine.prints(&get("/"), "hello\nstatus 200").await;
+    machine.prints(&get("/admin/users"), "status 403").await;
+    refuses("revoada delete -f dynamic.yml", "routes of \"shop\" would answer 503");
+    succeeds(machine.run("revoada delete -f dynamic.yml --close-routes"));
     machine.prints(&get("/admin/users"), "status 503").await;
+    let applied = succeeds(machine.run("revoada apply -f compose.yaml"));
+    assert!(applied.contains("router admin: the route answers 503"), "{applied}");
     machine.prints("curl -sS http://127.0.0.1:9000/", "hello").await;
     until("the requests are counted", PATIENCE, async || {
         let listed = machine.run("revoada ingress -o json");
