@@ -5,6 +5,7 @@
 use std::io;
 use std::net::Ipv4Addr;
 
+use revoada_scheduler::PortProtocol;
 use revoada_switch::DEVICE_NAME;
 use revoada_system::route_table::Ipv4Route;
 
@@ -89,6 +90,8 @@ impl EngineNetwork {
             };
             rules.push(rule.protocol(published.protocol).port(Some(published.port)).accept());
         }
+        // Software that announces this address should fail at once. A reset for a stray packet would end its connection.
+        rules.extend([PortProtocol::Tcp, PortProtocol::Udp].map(|protocol| entering().beginning().refuse(protocol)));
         rules.push(entering().discard());
         rules
     }

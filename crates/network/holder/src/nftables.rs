@@ -170,6 +170,12 @@ impl NftRule {
         states.compare(Comparison::NotEqual, &[0; 4])
     }
 
+    /// Matches packets that begin a connection.
+    pub fn beginning(self) -> Self {
+        let states = self.load_property("ct", 0).mask(8_u32.to_ne_bytes());
+        states.compare(Comparison::NotEqual, &[0; 4])
+    }
+
     /// Matches packets from the side that has accepted their connection.
     pub fn reply(self) -> Self {
         self.load_property("ct", 1).compare(Comparison::Equal, &[1])
@@ -197,6 +203,17 @@ impl NftRule {
     /// Drops the packet, and tells its sender that there is no route.
     pub fn reject(self) -> Self {
         self.with("reject", &[number(1, 2), attribute(2, &[0])])
+    }
+
+    /// Drops a packet of a protocol, and answers as a port without a listener does.
+    pub fn refuse(self, protocol: PortProtocol) -> Self {
+        self.protocol(protocol).with(
+            "reject",
+            &match protocol {
+                PortProtocol::Tcp => vec![number(1, 1)],
+                PortProtocol::Udp => vec![number(1, 2), attribute(2, &[1])],
+            },
+        )
     }
 
     /// Gives the packet's connection another destination. Without a port, it keeps its own.

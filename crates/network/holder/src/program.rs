@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::io::{self, Write as _};
 use std::process::ExitCode;
 
-use crate::{lender, process, rules_trial};
+use crate::{lender, process, resolver_relay, rules_trial};
 
 /// Runs `revoada task network SOCKET`, the holder of an allocation's network.
 pub fn holder_main(arguments: &[OsString]) -> ExitCode {
@@ -20,6 +20,14 @@ pub fn gateway_main(arguments: &[OsString]) -> ExitCode {
     match arguments {
         [folder] => exit_code(lender::lender_main(folder.as_ref())),
         _ => usage("gateway FOLDER"),
+    }
+}
+
+/// Runs `revoada task resolver FOLDER`, which asks the machine's resolvers for the holders.
+pub fn resolver_main(arguments: &[OsString]) -> ExitCode {
+    match arguments {
+        [folder] => exit_code(resolver_relay::relay_main(folder.as_ref())),
+        _ => usage("resolver FOLDER"),
     }
 }
 

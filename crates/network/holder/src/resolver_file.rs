@@ -1,10 +1,11 @@
 //! The file resolv.conf(5) of a holder and of its tasks.
 //!
 //! The engine writes the holder's file, from the job's `dns` or from the machine's resolvers that a container can reach. The
-//! holder forwards to those, and the tasks get a file that names the holder. Rejected: `--dns 127.0.0.11`, after which the agent
-//! would have to repeat each engine's choice of resolvers.
+//! holder forwards to those, and the tasks get a file that names the holder. If the machine has a resolver that no container can
+//! reach, the engine would leave it out or choose a public one, so the holder uses the [relay](crate::resolver_relay) instead.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4, SocketAddrV6};
+use std::os::unix::net::UnixDatagram;
 
 /// The address to which containers send their queries.
 pub(crate) const RESOLVER: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::new(127, 0, 0, 11), 53);
@@ -21,14 +22,41 @@ fn lines_of<'a>(file: &'a str, keywords: &'a [&str]) -> impl Iterator<Item = Vec
     })
 }
 
-/// Returns the resolvers in a file, without the holder itself.
+/// Reads the address of a resolver, which may name its interface, as in `fe80::1%eth0`.
+fn server_at(text: &str) -> Option<SocketAddr> {
+    let Some((address, zone)) = text.split_once('%') else {
+        return Some(SocketAddr::new(text.parse().ok()?, RESOLVER.port()));
+    };
+    let by_name = || rustix::net::netdevice::name_to_index(UnixDatagram::unbound().ok()?, zone).ok();
+    let scope = zone.parse().ok().or_else(by_name)?;
+    Some(SocketAddrV6::new(address.parse().ok()?, RESOLVER.port(), 0, scope).into())
+}
+
+fn servers_in(file: &str) -> impl Iterator<Item = SocketAddr> {
+    lines_of(file, &["nameserver"]).filter_map(|words| server_at(words.first()?))
+}
+
+/// Returns the resolvers in a holder's file, without the holder itself.
 pub(crate) fn upstream_servers(file: &str) -> Vec<SocketAddr> {
-    lines_of(file, &["nameserver"])
-        .filter_map(|words| words.first()?.parse::<IpAddr>().ok())
-        .filter(|address| address.to_canonical() != *RESOLVER.ip())
-        .map(|address| SocketAddr::new(address, RESOLVER.port()))
-        .take(SERVERS_MAX)
-        .collect()
+    let others = servers_in(file).filter(|server| server.ip().to_canonical() != *RESOLVER.ip());
+    others.take(SERVERS_MAX).collect()
+}
+
+/// Returns the resolvers in the machine's file. Without any, the C library asks the loopback address.
+pub(crate) fn machine_servers(file: &str) -> Vec<SocketAddr> {
+    let mut servers: Vec<_> = servers_in(file).take(SERVERS_MAX).collect();
+    if servers.is_empty() {
+        servers.push((Ipv4Addr::LOCALHOST, RESOLVER.port()).into());
+    }
+    servers
+}
+
+/// Returns true if containers can reach all resolvers in the machine's file. The engines' networks have no IPv6 by default.
+pub fn suits_containers(of_machine: &str) -> bool {
+    machine_servers(of_machine).iter().all(|server| match server.ip() {
+        IpAddr::V4(address) => !address.is_loopback() && !address.is_unspecified(),
+        IpAddr::V6(_) => false,
+    })
 }
 
 /// Returns the file of a task, from the holder's file and the search domains that come first.
@@ -66,6 +94,23 @@ mod tests {
     fn the_holder_never_forwards_to_itself() {
         let expected = ["192.0.2.1:53", "[2001:db8::1]:53"].map(|text| text.parse::<SocketAddr>().unwrap());
         assert_eq!(upstream_servers(OF_ENGINE), expected);
+    }
+
+    #[test]
+    fn a_machine_with_a_resolver_that_no_container_reaches_needs_the_relay() {
+        assert!(suits_containers("nameserver 192.0.2.1\nnameserver 192.0.2.2"));
+        for own in [
+            "127.0.0.53",
+            "127.0.0.11",
+            "0.0.0.0",
+            "::1",
+            "2001:db8::1",
+            "fe80::1%lo",
+        ] {
+            let file = format!("nameserver {own}\nnameserver 192.0.2.1");
+            assert!(!suits_containers(&file) && machine_servers(&file).len() == 2, "{own}");
+        }
+        assert_eq!(machine_servers("search lan"), ["127.0.0.1:53".parse().unwrap()]);
     }
 
     #[test]

@@ -24,6 +24,7 @@ pub(crate) struct NetworkStack {
     /// The socket on which the device is lent to the switch.
     device_socket: PathBuf,
     engine: EngineNetwork,
+    relay: dns_server::SharedRelay,
     /// The name server has its own lock, so that it never waits for the kernel.
     names: Arc<RwLock<NameState>>,
     /// Its lock covers every change.
@@ -58,10 +59,11 @@ fn in_nftables(error: io::Error) -> io::Error {
 
 impl NetworkStack {
     /// Notes the engine's network, and changes nothing yet.
-    pub fn new(device_socket: PathBuf) -> Self {
+    pub fn new(device_socket: PathBuf, relay: dns_server::SharedRelay) -> Self {
         Self {
             device_socket,
             engine: EngineNetwork::of(&route_table::read()),
+            relay,
             names: Arc::default(),
             kernel: Mutex::default(),
         }
@@ -103,12 +105,13 @@ impl NetworkStack {
 
     fn start_name_server(&self) -> io::Result<()> {
         let (state, turn) = (Arc::clone(&self.names), AtomicUsize::new(0));
-        dns_server::start(Arc::new(move |query, transport| {
+        let answers: dns_server::DnsAnswers = Arc::new(move |query, transport| {
             let NameState { settings, names } = &*state.read();
             settings.as_ref().map_or(DnsOutcome::Ignore, |settings| {
                 DnsZone { names, settings }.answer(query, transport, turn.fetch_add(1, Ordering::Relaxed))
             })
-        }))
+        });
+        dns_server::start(answers, self.relay.clone())
     }
 
     /// Replaces the tables. Entries that stay the same are not touched.

@@ -10,6 +10,7 @@
 mod forward;
 pub(crate) mod gateway;
 mod held_services;
+mod resolver;
 mod service_rules;
 mod task_files;
 pub(crate) mod tun_detection;
@@ -228,6 +229,7 @@ impl SharedNetwork {
         drop(tokio::fs::remove_file(task.of.runtime.join(task_files::RESOLVER_FILE)).await);
         let (own_engine, own_task) = (Arc::clone(engine), task.clone());
         let command = blocking(move || holder_command(&own_engine, &own_task)).await?;
+        let _relay = Box::pin(resolver::provide(&task.of)).await?;
         let name = identity::holder_name(&task.of);
         let create = || containers::create(engine, &command, &name, &task.of.allocation.ports, failed);
         match create().await {
@@ -365,6 +367,7 @@ impl SharedNetwork {
             biased;
             result = following => result,
             result = reporting(reports) => result,
+            never = Box::pin(resolver::keep(of)) => never,
             () = connections.serve(&self.routes, listener, &self.directory) => Ok(()),
         }
     }
@@ -406,6 +409,7 @@ fn holder_command(engine: &EngineClient, task: &TaskContext) -> Result<CommandLi
     flags.set("label", &identity::member_label(of));
     flags.publish(&of.allocation.ports);
     settings_flags(task, &mut flags).map_err(invalid)?;
+    resolver::add_if_needed(of, &mut flags)?;
     flags.set("ipc", "shareable");
     flags.set("cap-drop", "ALL");
     for capability in ["NET_ADMIN", "NET_BIND_SERVICE", "DAC_OVERRIDE"] {

@@ -42,18 +42,21 @@ pub(super) fn hosts(
 }
 
 /// Gives the host name the allocation's address, because programs tell their peers the address of that name.
+///
+/// podman also lists the holder's own name, which programs would take for the full host name, and no other container resolves.
 fn with_own_address(of_engine: &str, hostname: &str, own: Ipv4Addr) -> String {
-    let (mut lines, mut names) = (String::new(), vec![hostname]);
+    let mut lines = String::new();
     for line in of_engine.lines() {
         let mut words = line.split_whitespace();
         let is_outer = words.next().and_then(|word| word.parse::<IpAddr>().ok());
-        if is_outer.is_some_and(|address| !address.is_loopback()) && words.clone().any(|name| name == hostname) {
-            names = words.collect();
-        } else {
+        if is_outer.is_none_or(|address| address.is_loopback()) || words.all(|name| name != hostname) {
             lines.extend([line, "\n"]);
         }
     }
-    format!("{lines}{own}\t{}\n", names.join(" "))
+    match hostname.split_once('.') {
+        Some((short, _)) => format!("{lines}{own}\t{hostname} {short}\n"),
+        None => format!("{lines}{own}\t{hostname}\n"),
+    }
 }
 
 /// Creates a file that every user reads. It is a new one, because a task may have changed the old one's mode.
@@ -114,7 +117,11 @@ mod tests {
         let of_engine = "127.0.0.1\tlocalhost\nfd00::2\tweb\n172.17.0.2\tweb network.1\n172.17.0.1\thost.internal\n";
         assert_eq!(
             with_own_address(of_engine, "web", Ipv4Addr::new(10, 0, 0, 7)),
-            "127.0.0.1\tlocalhost\n172.17.0.1\thost.internal\n10.0.0.7\tweb network.1\n"
+            "127.0.0.1\tlocalhost\n172.17.0.1\thost.internal\n10.0.0.7\tweb\n"
+        );
+        assert_eq!(
+            with_own_address("172.17.0.2\tweb.lan web\n", "web.lan", Ipv4Addr::new(10, 0, 0, 7)),
+            "10.0.0.7\tweb.lan web\n"
         );
     }
 }

@@ -45,18 +45,27 @@ fn phase_of(allocation: &Allocation) -> EndpointPhase {
     }
 }
 
-/// Returns the host name of a Pod.
+/// Returns the host name that the containers of an allocation have, as its node chooses it; none if only the node knows it.
 fn hostname_of(allocation: &Allocation, group: &TaskGroup) -> Option<String> {
-    let name = (group.networks.first()?.hostname)
+    let of_group = group.networks.first().map(|network| &*network.hostname);
+    let of_task = || {
+        group
+            .tasks
+            .iter()
+            .find_map(|task| task.config.get("hostname")?.as_str())
+    };
+    let name = (of_group.filter(|name| !name.is_empty()).or_else(of_task))
+        .unwrap_or("${NOMAD_SHORT_ALLOC_ID}")
         .replace("${NOMAD_ALLOC_INDEX}", &allocation.index.to_string())
         .replace("${NOMAD_SHORT_ALLOC_ID}", &allocation.id.short());
     is_host_name(&name).then(|| name.to_ascii_lowercase())
 }
 
-/// Returns the names that Docker Compose gives a container: its own name, and its default host name.
+/// Returns the names of an allocation itself: its host name, or those that Docker Compose gives a container.
 fn container_names(allocation: &Allocation, job: &JobSpec) -> Vec<String> {
     if !job.is_from_compose() {
-        return Vec::new();
+        let group = job.group(&allocation.group);
+        return Vec::from_iter(group.and_then(|group| hostname_of(allocation, group)));
     }
     let name = format!("{}-{}-{}", job.id, allocation.group, allocation.index + 1);
     let names = [name.to_ascii_lowercase(), allocation.id.short()].into_iter();

@@ -79,6 +79,8 @@ pub struct ServiceBackend {
 /// The claim of a service or an allocation to a name. The least one wins, and equal ones share the name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct NameRank {
+    /// It is the name of one replica, which must not hide a service.
+    is_of_replica: bool,
     is_foreign: bool,
     is_of_job: bool,
     network_position: usize,
@@ -215,6 +217,7 @@ impl<'a> NetworkReader<'a> {
         }
         for endpoint in view.endpoints_in(&network) {
             let rank = NameRank {
+                is_of_replica: true,
                 is_foreign: endpoint.job != self.client.job,
                 is_of_job: true,
                 network_position,
@@ -242,6 +245,7 @@ impl<'a> NetworkReader<'a> {
         let replicas: Vec<&NetworkEndpoint> = all.filter(is_reached).collect();
         let serving = service.serving(&replicas);
         let rank = NameRank {
+            is_of_replica: false,
             is_foreign: !service.key.is_of_job(&self.client.job),
             is_of_job: !service.key.job.is_empty(),
             network_position,

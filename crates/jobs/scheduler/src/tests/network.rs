@@ -202,6 +202,26 @@ fn a_failover_lasts_from_the_loss_of_the_last_replica_until_a_replacement_is_hea
 }
 
 #[test]
+fn the_host_name_of_a_replica_leads_to_it_unless_a_service_has_that_name() {
+    let mut bench = SchedulerBench::new(1);
+    for (id, hostname) in [
+        ("plain", ""),
+        ("full", "Node-${NOMAD_ALLOC_INDEX}.lan"),
+        ("hiding", "cache"),
+    ] {
+        let group = json!({"Networks": [{"Mode": "bridge", "Hostname": hostname}], "Services": [{"Name": "cache"}]});
+        bench.send(run(id, 1, &json!({"group": group})));
+    }
+    bench.converge();
+    let of = |id: &str| (**bench.state.allocations_of_job(&key(id)).next().unwrap()).clone();
+    let (plain, full, hiding) = (of("plain"), of("full"), of("hiding"));
+    let names = bench.network_of("hiding.g[0]").names;
+    assert_eq!(names[&plain.id.short()], [plain.address.unwrap()]);
+    assert_eq!(names["node-0.lan"], [full.address.unwrap()]);
+    assert!(!names["cache"].contains(&hiding.address.unwrap()), "{names:?}");
+}
+
+#[test]
 fn names_end_at_networks_and_namespaces_and_the_own_project_wins() {
     let mut bench = SchedulerBench::new(1);
     let on = |name: &str, networks: &[&str]| small_group(name, 1, &joining(networks));

@@ -25,6 +25,7 @@ const HELPERS: &[(&[&str], HelperMain)] = &[
     (&["task", "ingress"], ingress_main),
     (&["task", "mirror"], revoada_mirror_engine::engine_main),
     (&["task", "network"], revoada_holder::holder_main),
+    (&["task", "resolver"], revoada_holder::resolver_main),
     (&["task", "rules-trial"], revoada_holder::rules_trial_main),
     (&["task", "switch"], revoada_switch::switch_main),
     // The supervisors of tasks, and the agent's other processes.

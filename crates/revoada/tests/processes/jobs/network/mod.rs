@@ -1,6 +1,7 @@
 //! The network between containers, on hosts that each have an engine of their own.
 
 mod holder;
+mod machine;
 mod programs;
 mod services;
 
@@ -89,21 +90,9 @@ impl TestContainer {
             .to_owned()
     }
 
-    /// Answers every query on its UDP port 53 with 192.0.2.7, until none comes for a long time. busybox has no server for UDP.
+    /// Answers every query on its UDP port 53. busybox has no server for UDP.
     fn serve_dns(&self) {
-        let network = NetworkNamespace::of_process(&self.pid);
-        std::thread::spawn(move || {
-            let _entered = network.enter().unwrap();
-            let (socket, mut query) = (UdpSocket::bind("0.0.0.0:53").unwrap(), [0; 512]);
-            socket.set_read_timeout(Some(20 * PATIENCE)).unwrap();
-            let (header, record) = (
-                [0x81, 0x80, 0, 1, 0, 1],
-                [0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 0, 0, 4, 192, 0, 2, 7],
-            );
-            while let Ok((length, client)) = socket.recv_from(&mut query) {
-                drop(socket.send_to(&[&query[..2], &header, &query[8..length], &record].concat(), client));
-            }
-        });
+        serve_dns(NetworkNamespace::of_process(&self.pid), "0.0.0.0:53");
     }
 
     /// Asserts that it gets no page from a web server.
@@ -118,6 +107,22 @@ impl TestContainer {
         let has_grown = format!("test $(wc -l < /tmp/lines) -gt {} && echo grown", lines + 2);
         self.expect(&has_grown, "grown").await;
     }
+}
+
+/// Answers every query at an address of a network with 192.0.2.7, until none comes for a long time.
+fn serve_dns(network: NetworkNamespace, address: &'static str) {
+    std::thread::spawn(move || {
+        let _entered = network.enter().unwrap();
+        let (socket, mut query) = (UdpSocket::bind(address).unwrap(), [0; 512]);
+        socket.set_read_timeout(Some(20 * PATIENCE)).unwrap();
+        let (header, record) = (
+            [0x81, 0x80, 0, 1, 0, 1],
+            [0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 0, 0, 4, 192, 0, 2, 7],
+        );
+        while let Ok((length, client)) = socket.recv_from(&mut query) {
+            drop(socket.send_to(&[&query[..2], &header, &query[8..length], &record].concat(), client));
+        }
+    });
 }
 
 /// Kills the switch of a node, which is the process with the node's UDP port.
