@@ -194,8 +194,11 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "test-machines",
         ],
     ),
-    ("revoada-proxy", &["revoada-net", "revoada-system", "test-machines"]),
-    ("revoada-routes", &[]),
+    (
+        "revoada-proxy",
+        &["revoada-net", "revoada-routes", "revoada-system", "test-machines"],
+    ),
+    ("revoada-routes", &["revoada-core"]),
     ("revoada-switch", &["revoada-net", "revoada-system", "test-machines"]),
     (
         "revoada-switch-peers",

@@ -21,7 +21,7 @@ const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 /// An Ingress, on its way to the leader.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct IngressSubmission {
-    key: NamespacedName,
+    pub key: NamespacedName,
     pub ingress: AppliedIngress,
     /// The leader only says whether it would accept it.
     pub is_trial: bool,
@@ -47,6 +47,7 @@ impl IngressSubmission {
                 stored_namespace: reference.namespace.clone(),
                 revision: u64::MAX,
                 document: Arc::new(json!({"metadata": {"annotations": annotations}, "spec": content["spec"]})),
+                has_host_access: false,
             },
             is_trial: true,
             is_rollback: false,

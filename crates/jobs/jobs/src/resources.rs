@@ -349,6 +349,10 @@ impl StoreBackend for RunningBackend {
             .collect();
         for (at, submission) in &mut ingresses {
             submission.is_rollback = request.if_revision.is_some() && self.is_earlier(&request.resources[*at]);
+            let is_granted = self
+                .host_access
+                .is_granted(&self.settings.access, &submission.key.namespace);
+            submission.ingress.has_host_access = Box::pin(is_granted).await?;
         }
         Box::pin(self.service.try_ingresses(&ingresses)).await?;
         ingresses.retain(|_| !request.dry_run);

@@ -177,7 +177,8 @@ impl<'a> EndpointFinder<'a> {
         endpoints
     }
 
-    fn of_pods(&self, key: &NamespacedName, port: &BackendPort) -> ServiceEndpoints {
+    /// Returns the Pods behind a port of a Service.
+    pub fn of_pods(&self, key: &NamespacedName, port: &BackendPort) -> ServiceEndpoints {
         let Some(service) = self.state.get::<PodService>(key) else {
             return ServiceEndpoints::hopeless(format!("the Service {:?} does not exist; apply it", key.name));
         };

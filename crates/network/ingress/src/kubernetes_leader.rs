@@ -13,6 +13,8 @@ use futures::StreamExt as _;
 use futures::stream::select_all;
 use revoada_certificates::TlsSecret;
 use revoada_core::error::ErrorChain;
+use revoada_routes::RouteSettings;
+use revoada_scheduler::WorkState;
 use revoada_system::task;
 use serde_json::Value;
 use tokio::sync::watch;
@@ -82,6 +84,10 @@ fn parse_secrets(objects: &KubernetesObjects, mut known: ParsedSecrets) -> Parse
     parsed.collect()
 }
 
+fn routing_of(state: &WorkState) -> RouteSettings {
+    state.ingress().map(|record| record.routing.clone()).unwrap_or_default()
+}
+
 /// Waits until all kinds are listed, and returns the newest objects.
 async fn newest(followed: &mut watch::Receiver<Option<FollowedKubernetes>>) -> KubernetesObjects {
     let listed = followed.wait_for(Option::is_some).await.map(|known| known.clone());
@@ -130,11 +136,19 @@ impl IngressNode {
         }
         let mut writer = RouteRecordsWriter::take_over(&leader.raft_term, &*self.keyspace).await?;
         let (mut followed, mut secrets) = (leader.followed.subscribe(), ParsedSecrets::new());
+        let mut states = leader.jobs.cluster().states();
         loop {
             let (objects, before) = (newest(&mut followed).await, writer.committed.clone());
             let mut reserved = options.component_ports.clone();
             reserved.extend(leader.entrances().iter().flat_map(IngressEntrances::own_ports));
-            let decide = move || (before.following(&objects, &reserved), parse_secrets(&objects, secrets));
+            let declared = routing_of(&states.borrow());
+            let settings = declared.clone();
+            let decide = move || {
+                (
+                    before.following(&objects, &reserved, &settings),
+                    parse_secrets(&objects, secrets),
+                )
+            };
             let routes;
             (routes, secrets) = task::blocking(decide).await;
             // The Secrets come first, or a CA would be asked for hosts that have one.
@@ -144,7 +158,11 @@ impl IngressNode {
             writer.commit(routes).await?;
             leader.serve_routes(&writer.committed);
             sleep(KUBERNETES_PAUSE).await;
-            drop(followed.changed().await);
+            let is_declared = async { states.wait_for(|state| routing_of(state) != declared).await.is_ok() };
+            tokio::select! {
+                _ = followed.changed() => {}
+                true = is_declared => {}
+            }
         }
     }
 

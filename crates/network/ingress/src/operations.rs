@@ -143,6 +143,12 @@ impl IngressNode {
             .certificates
             .validate()
             .map_err(|error| IngressFailure::invalid(&error))?;
+        let routing = settings.routing.validate();
+        routing.map_err(|error| IngressFailure::invalid(&error))?;
+        if !settings.routing.is_empty() {
+            let finished = state.require_finished_upgrade("declaring an entry point or a server for authentication");
+            finished.map_err(WorkFailure::from)?;
+        }
         let Some(floating) = &settings.floating else {
             return Ok(());
         };
@@ -171,8 +177,15 @@ impl IngressNode {
                 add_load_balancers(&mut status, state, followed.as_ref());
                 status
             };
-            let open = status_of(&state).routes;
-            let open: BTreeSet<String> = open.iter().map(RouteStatus::id).collect();
+            let former = status_of(&state).routes;
+            let open: BTreeSet<String> = former.iter().map(RouteStatus::id).collect();
+            let is_closed =
+                |route: &&RouteStatus| route.problem.as_ref().is_some_and(|it| it.starts_with("answers 503"));
+            let working: BTreeSet<String> = former
+                .iter()
+                .filter(|route| !is_closed(route))
+                .map(RouteStatus::id)
+                .collect();
             let mut trial = WorkState::clone(&state);
             let command = WorkCommand::Ingress(IngressCommand::Configure(record));
             trial.execute(command, now_ns).map_err(WorkFailure::from)?;
@@ -181,6 +194,11 @@ impl IngressNode {
                 let owner = route_owner(OwnerKind::Job, &job);
                 format!("{owner} has the port {port}, so the ingress cannot open it on the nodes of that job")
             });
+            let closing = status
+                .routes
+                .iter()
+                .filter(|route| is_closed(route) && working.contains(&route.id()));
+            let warnings = warnings.chain(closing.map(|route| format!("{} will answer 503", route.url)));
             Ok(IngressPreview {
                 opening: status
                     .routes

@@ -3,6 +3,7 @@
 use revoada_certificates::CertificateSettings;
 use revoada_floating::FloatingSettings;
 use revoada_proxy::IpRange;
+use revoada_routes::RouteSettings;
 use revoada_scheduler::IngressRecord;
 use serde::{Deserialize, Serialize};
 
@@ -20,6 +21,12 @@ pub struct IngressSettings {
     /// by the PROXY protocol.
     #[serde(default)]
     pub trusted_ranges: Vec<IpRange>,
+    /// Routers that have HTTPS by default redirect plain HTTP to it, while their host has a certificate.
+    #[serde(default)]
+    pub redirect_http: bool,
+    /// Further entry points, and the servers that Ingresses may ask for authentication.
+    #[serde(flatten)]
+    pub routing: RouteSettings,
     /// Where certificates come from.
     #[serde(default)]
     pub certificates: CertificateSettings,
@@ -41,6 +48,8 @@ impl IngressSettings {
             https_port,
             domain: domain.to_owned(),
             trusted_ranges: Vec::new(),
+            redirect_http: true,
+            routing: RouteSettings::default(),
             certificates: CertificateSettings::default(),
             floating: None,
         }
@@ -57,6 +66,7 @@ impl IngressSettings {
             https_port: self.https_port,
             domain: self.domain.clone(),
             is_local,
+            routing: self.routing.clone(),
             options: serde_json::json!(self),
             ..IngressRecord::default()
         }

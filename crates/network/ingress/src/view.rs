@@ -11,12 +11,12 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use revoada_certificates::CertificateWish;
 use revoada_proxy as proxy;
 use revoada_routes::{
-    BackendPort, BackendProtocol, HttpRoute, Middleware, OwnerKind, PlannedPort, PlannedRoute, RouteAction, RouteHost,
-    RouteOwner, RoutePath, RouteSet,
+    AuthServer, BackendPort, HttpRoute, OwnerKind, PlannedPort, PlannedRoute, RouteAction, RouteHost, RouteOwner,
+    RoutePath, RouteRules, RouteSet,
 };
 use revoada_scheduler::{
-    Allocation, ClientStatus, IngressRecord, JobVersion, PortProtocol, RouteRecord, WorkId, WorkNode, WorkNodeStatus,
-    WorkState,
+    Allocation, ClientStatus, IngressRecord, JobVersion, NamespacedName, PortProtocol, RouteRecord, WorkId, WorkNode,
+    WorkNodeStatus, WorkState,
 };
 use serde::{Deserialize, Serialize};
 
@@ -90,13 +90,20 @@ impl IngressView {
                 ..proxy::ProxyTable::default()
             },
             rows: Vec::new(),
+            row_numbers: BTreeMap::new(),
         };
         // A cluster runs either Kubernetes or jobs.
-        let plan = kubernetes.plan().unwrap_or_else(|| state.route_plan());
+        let rules = RouteRules {
+            settings: record.routing.clone(),
+            is_upgrading: state.is_upgrading(),
+            ..RouteRules::default()
+        };
+        let plan = kubernetes.plan(&rules).unwrap_or_else(|| state.route_plan());
+        let translation = proxy::RouteTranslation::new(&plan, settings.redirect_http && !state.is_upgrading());
         let mut hosts = BTreeMap::<String, CertificateWish>::new();
         for planned @ PlannedRoute { owner, route } in &plan.http {
-            builder.add_route(planned);
-            if let (RouteHost::Name(name), true) = (&route.host, route.https) {
+            builder.add_route(planned, &translation);
+            if let (RouteHost::Name(name), true) = (&route.host, route.https && route.orders_certificate) {
                 let wish = hosts.entry(name.clone()).or_insert_with(|| CertificateWish {
                     namespace: owner.namespace.clone(),
                     secret: None,
@@ -154,6 +161,8 @@ struct ViewBuilder<'a> {
     former_routes: RefCell<BTreeMap<(String, u64), RouteSet>>,
     table: proxy::ProxyTable,
     rows: Vec<RouteStatus>,
+    /// The position of each HTTP route's row, by its id.
+    row_numbers: BTreeMap<String, usize>,
 }
 
 /// Returns the row of a route, without its replicas.
@@ -200,7 +209,8 @@ impl ViewBuilder<'_> {
         ask(known.entry(key).or_insert_with(|| self.state.routes_of(&version.job)))
     }
 
-    fn add_route(&mut self, PlannedRoute { owner, route }: &PlannedRoute) {
+    fn add_route(&mut self, planned: &PlannedRoute, translation: &proxy::RouteTranslation<'_>) {
+        let PlannedRoute { owner, route } = planned;
         let (scheme, port) = if route.https {
             ("https", self.record.https_port)
         } else {
@@ -210,163 +220,78 @@ impl ViewBuilder<'_> {
         if route.path != RoutePath::all() {
             row.url += route.path.text();
         }
-        let action = self.action(owner, route, &mut row).unwrap_or_else(|reason| {
+        let replicas = self.replicas(owner, route, &mut row);
+        let find_auth = |server: &AuthServer| self.auth_replicas(owner, server);
+        let action = replicas.and_then(|replicas| proxy::RouteTranslation::action(planned, replicas, &find_auth));
+        let action = action.unwrap_or_else(|reason| {
             row.problem = Some(format!("answers 503: {reason}"));
             proxy::RouteAction::Unavailable
         });
-        self.table.routes.push(proxy::HttpRoute {
-            id: row.id(),
-            host: (route.host != RouteHost::Any).then(|| row.host.clone()),
-            path: match route.path.clone() {
-                RoutePath::Prefix(text) => proxy::PathMatch::Prefix(text),
-                RoutePath::Segments(text) => proxy::PathMatch::Segments(text),
-                RoutePath::Exact(text) => proxy::PathMatch::Exact(text),
-            },
-            priority: 0,
-            http: if route.http {
-                proxy::PlainHttp::Serve
-            } else {
-                proxy::PlainHttp::Redirect
-            },
-            https: route.https,
-            action,
-        });
-        // Routes that differ only in the kind of their paths share their counters.
-        if self.rows.last().is_none_or(|last| last.id() != row.id()) {
-            self.rows.push(row);
+        let id = row.id();
+        self.table.routes.push(translation.route(route, id.clone(), action));
+        // Routes that differ only in their matchers, or in the kind of their paths, share a row and its counters.
+        let at = *self.row_numbers.entry(id).or_insert(self.rows.len());
+        match self.rows.get_mut(at) {
+            Some(shared) => shared.problem = shared.problem.take().or(row.problem),
+            None => self.rows.push(row),
         }
     }
 
-    /// Returns the action of a route, or the reason why it answers 503.
-    fn action(
+    /// Returns the replicas of a route, or the reason why it answers 503.
+    fn replicas(
         &self,
         owner: &RouteOwner,
         route: &HttpRoute,
         row: &mut RouteStatus,
-    ) -> Result<proxy::RouteAction, String> {
-        let mut backend = proxy::Backend::default();
-        match &route.action {
-            RouteAction::Block(reason) | RouteAction::BlockHost(reason) => return Err(reason.clone()),
-            // Without a middleware that answers, a request would wait for a replica.
-            RouteAction::Answer if route.middlewares.is_empty() => return Err("it has no service".to_owned()),
-            RouteAction::Answer => {}
-            RouteAction::Forward(target) => {
-                let in_former = |routes: &RouteSet| {
-                    let same_path = routes.http.iter().filter(|old| old.path == route.path);
-                    let ports = same_path.filter_map(|old| match &old.action {
-                        RouteAction::Forward(to) if to.service == target.service => Some((&old.host, &to.port)),
-                        _ => None,
-                    });
-                    let mut ports = ports.filter(|(host, _)| match host {
-                        RouteHost::InDomain(name) | RouteHost::Local(name) => row.host.starts_with(name),
-                        host => **host == route.host,
-                    });
-                    let newest = self.state.routes_asked_by(owner);
-                    FormerRoute {
-                        port: ports.next().map(|(_, port)| port.clone()),
-                        was_protected: newest
-                            .is_some_and(|newest| routes.protects_more_than(newest, &route.host, &target.service)),
-                    }
-                };
-                let former = |version: &JobVersion| self.ask_former(version, &in_former);
-                let of_kubernetes = self.kubernetes.endpoints(owner, target, &self.down_nodes);
-                let endpoints = of_kubernetes.unwrap_or_else(|| {
-                    self.finder
-                        .of_route(owner, (&target.service, &target.port), PortProtocol::Tcp, &former)
-                });
-                let is_hopeless = endpoints.is_hopeless;
-                backend.replicas = counted(endpoints, row);
-                if is_hopeless {
-                    return Err(row.problem.take().unwrap_or_default());
-                }
-                backend.protocol = match target.protocol {
-                    BackendProtocol::Http => proxy::BackendProtocol::Http,
-                    BackendProtocol::H2c => proxy::BackendProtocol::H2c,
-                    BackendProtocol::Https => proxy::BackendProtocol::Https { verify_name: None },
-                };
+    ) -> Result<Vec<proxy::Replica>, String> {
+        let RouteAction::Forward(target) = &route.action else {
+            return Ok(Vec::new());
+        };
+        let in_former = |routes: &RouteSet| {
+            let same_path = routes.http.iter().filter(|old| old.is_twin_of(route));
+            let ports = same_path.filter_map(|old| match &old.action {
+                RouteAction::Forward(to) if to.service == target.service => Some((&old.host, &to.port)),
+                _ => None,
+            });
+            let mut ports = ports.filter(|(host, _)| match host {
+                RouteHost::InDomain(name) | RouteHost::Local(name) => row.host.starts_with(name),
+                host => **host == route.host,
+            });
+            let newest = self.state.routes_asked_by(owner);
+            FormerRoute {
+                port: ports.next().map(|(_, port)| port.clone()),
+                was_protected: newest
+                    .is_some_and(|newest| routes.protects_more_than(newest, &route.host, &target.service)),
             }
+        };
+        let former = |version: &JobVersion| self.ask_former(version, &in_former);
+        let of_kubernetes = self.kubernetes.endpoints(owner, target, &self.down_nodes);
+        let endpoints = of_kubernetes.unwrap_or_else(|| {
+            self.finder
+                .of_route(owner, (&target.service, &target.port), PortProtocol::Tcp, &former)
+        });
+        let is_hopeless = endpoints.is_hopeless;
+        let replicas = counted(endpoints, row);
+        match is_hopeless {
+            true => Err(row.problem.take().unwrap_or_default()),
+            false => Ok(replicas),
         }
-        let middlewares = route
-            .middlewares
-            .iter()
-            .map(|middleware| self.middleware(owner, middleware.clone()));
-        let middlewares = middlewares.collect::<Result<_, _>>()?;
-        Ok(proxy::RouteAction::Forward { middlewares, backend })
     }
 
-    fn middleware(&self, owner: &RouteOwner, middleware: Middleware) -> Result<proxy::Middleware, String> {
-        Ok(match middleware {
-            Middleware::RedirectScheme { https, port, permanent } => {
-                proxy::Middleware::RedirectScheme { https, port, permanent }
+    /// Returns the replicas of a forward authentication, or why it will have none. Returns none for a server outside the cluster.
+    fn auth_replicas(&self, owner: &RouteOwner, server: &AuthServer) -> Option<Result<Vec<proxy::Replica>, String>> {
+        let endpoints = match owner.kind {
+            OwnerKind::Job => server.is_service().then(|| self.finder.of_auth_server(owner, server))?,
+            OwnerKind::Ingress => {
+                let (namespace, name) = server.kubernetes_service(&owner.namespace)?;
+                let of_kubernetes = self.kubernetes.auth_endpoints(owner, server, &self.down_nodes);
+                let (service, port) = (NamespacedName::new(namespace, name), BackendPort::Number(server.port));
+                of_kubernetes.unwrap_or_else(|| self.finder.of_pods(&service, &port))
             }
-            Middleware::RedirectRegex {
-                regex,
-                replacement,
-                permanent,
-            } => proxy::Middleware::RedirectRegex {
-                regex,
-                replacement,
-                permanent,
-            },
-            Middleware::Headers { request, response } => proxy::Middleware::Headers { request, response },
-            Middleware::StripPrefix(prefixes) => proxy::Middleware::StripPrefix(prefixes),
-            Middleware::AddPrefix(prefix) => proxy::Middleware::AddPrefix(prefix),
-            Middleware::BasicAuth {
-                users,
-                realm,
-                remove_header,
-                user_header,
-            } => proxy::Middleware::BasicAuth(proxy::BasicAuth {
-                users,
-                realm,
-                remove_header,
-                user_header,
-            }),
-            Middleware::AllowList(ranges) => {
-                let ranges = ranges.iter().map(|range| range.parse::<proxy::IpRange>());
-                proxy::Middleware::AllowList(ranges.collect::<Result<_, _>>().map_err(|error| error.to_string())?)
-            }
-            Middleware::ForwardAuth {
-                server,
-                request_headers,
-                response_headers,
-            } => {
-                let replicas = match server.is_service().then(|| self.finder.of_auth_server(owner, &server)) {
-                    Some(ServiceEndpoints {
-                        is_hopeless: true,
-                        obstacle,
-                        ..
-                    }) => {
-                        return Err(format!(
-                            "its forward authentication fails: {}",
-                            obstacle.unwrap_or_default()
-                        ));
-                    }
-                    Some(endpoints) => endpoints.ready,
-                    None => vec![proxy::Replica {
-                        id: server.host.clone(),
-                        address: proxy::ReplicaAddress::Named {
-                            host: server.host.clone(),
-                            port: server.port,
-                        },
-                    }],
-                };
-                let verify_name = (!server.skips_verification).then_some(server.host);
-                proxy::Middleware::ForwardAuth(proxy::ForwardAuth {
-                    url: server.url,
-                    backend: proxy::Backend {
-                        replicas,
-                        protocol: if server.https {
-                            proxy::BackendProtocol::Https { verify_name }
-                        } else {
-                            proxy::BackendProtocol::Http
-                        },
-                        proxy_protocol: false,
-                    },
-                    request_headers,
-                    response_headers,
-                })
-            }
+        };
+        Some(match endpoints.is_hopeless {
+            true => Err(endpoints.obstacle.unwrap_or_default()),
+            false => Ok(endpoints.ready),
         })
     }
 

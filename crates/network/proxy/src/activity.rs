@@ -3,6 +3,7 @@
 //! Requests and bodies only set flags, and one timer for each connection reads them. Rejected: a timer for each request, read
 //! and write, which the fast requests would pay for.
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
@@ -10,6 +11,12 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use crate::limits::{HEAD_BYTES_MAX, IDLE_TIME, TimeLimits};
+
+thread_local! {
+    /// The last value of [`RunningRequest::set_blocked`] on this thread. hyper offers no other way from a response's body to
+    /// the task that sends it.
+    pub static LAST_BLOCKED: Cell<Option<bool>> = const { Cell::new(None) };
+}
 
 /// The state of a client's connection.
 #[derive(Default)]
@@ -20,6 +27,8 @@ pub struct ClientActivity {
     blocked: AtomicU32,
     /// A request has begun, or a response has advanced, since the watchdog's last check.
     has_progress: AtomicBool,
+    /// A request has ended before its body had.
+    has_cut_upload: AtomicBool,
     /// What an HTTP/1 client has sent since its last request ended.
     head: Mutex<Vec<u8>>,
 }
@@ -27,6 +36,10 @@ pub struct ClientActivity {
 impl ClientActivity {
     pub fn is_idle(&self) -> bool {
         self.running.load(Relaxed) == 0
+    }
+
+    pub fn has_cut_upload(&self) -> bool {
+        self.has_cut_upload.load(Relaxed)
     }
 
     pub fn note_progress(&self) {
@@ -80,8 +93,14 @@ impl RunningRequest {
         }
     }
 
+    /// Notes that the rest of the request's body is not wanted.
+    pub fn note_cut_upload(&self) {
+        self.activity.has_cut_upload.store(true, Relaxed);
+    }
+
     /// Notes whether the response waits for the client.
     pub fn set_blocked(&mut self, is_blocked: bool) {
+        LAST_BLOCKED.set(Some(is_blocked));
         match (std::mem::replace(&mut self.is_blocked, is_blocked), is_blocked) {
             (false, true) => {
                 self.activity.blocked.fetch_add(1, Relaxed);
@@ -101,7 +120,9 @@ impl Clone for RunningRequest {
 
 impl Drop for RunningRequest {
     fn drop(&mut self) {
-        self.set_blocked(false);
+        if self.is_blocked {
+            self.activity.blocked.fetch_sub(1, Relaxed);
+        }
         self.activity.running.fetch_sub(1, Relaxed);
     }
 }
@@ -116,7 +137,9 @@ pub enum Verdict {
     Unused,
     /// The headers of a request take too long.
     SlowHead,
-    /// The client takes nothing of a response.
+    /// The client has taken nothing of a response for a while, so the connection may give its place to a new one.
+    Paused,
+    /// It has taken nothing for very long.
     SlowReader,
 }
 
@@ -138,8 +161,11 @@ impl Watchdog {
         }
         self.quiet += Self::INTERVAL;
         if !activity.is_idle() {
-            let is_slow = activity.blocked.load(Relaxed) > 0 && self.quiet >= limits.stall;
-            return if is_slow { Verdict::SlowReader } else { Verdict::Busy };
+            return match activity.blocked.load(Relaxed) {
+                1.. if self.quiet >= limits.pause => Verdict::SlowReader,
+                1.. if self.quiet >= limits.stall => Verdict::Paused,
+                _ => Verdict::Busy,
+            };
         }
         // Some clients send an empty line after a body.
         let has_head = !activity.head.lock().trim_ascii().is_empty();
@@ -177,7 +203,7 @@ mod tests {
         let mut request = activity.begin_request();
         assert_eq!(first_end(&activity, || {}), None, "a service may be silent");
         request.set_blocked(true);
-        assert_eq!(first_end(&activity, || {}), Some((61, Verdict::SlowReader)));
+        assert_eq!(first_end(&activity, || {}), Some((61, Verdict::Paused)));
         assert_eq!(first_end(&activity, || activity.note_progress()), None);
     }
 }

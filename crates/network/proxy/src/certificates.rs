@@ -57,6 +57,11 @@ impl CertificateStore {
         *self.0.write() = Arc::new(loaded);
     }
 
+    /// Returns true if a name in lower case has a certificate.
+    pub fn has(&self, name: &str) -> bool {
+        self.0.read().of(name).is_some()
+    }
+
     /// Returns the answer to a challenge of the CA.
     pub fn challenge(&self, token: &str) -> Option<String> {
         self.0.read().challenges.get(token).cloned()
@@ -83,8 +88,13 @@ impl ResolvesServerCert for CertificateStore {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         // rustls has made it lower case.
         let name = hello.server_name()?.trim_end_matches('.');
-        let loaded = self.0.read();
-        let wildcard = || loaded.hosts.get(&format!("*.{}", name.split_once('.')?.1));
-        Some(loaded.hosts.get(name).or_else(wildcard)?.key.clone())
+        Some(self.0.read().of(name)?.key.clone())
+    }
+}
+
+impl LoadedCertificates {
+    fn of(&self, name: &str) -> Option<&Arc<LoadedCertificate>> {
+        let wildcard = || self.hosts.get(&format!("*.{}", name.split_once('.')?.1));
+        self.hosts.get(name).or_else(wildcard)
     }
 }

@@ -14,6 +14,7 @@ pub static X_FORWARDED_PREFIX: HeaderName = HeaderName::from_static("x-forwarded
 pub static X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 pub static X_FORWARDED_URI: HeaderName = HeaderName::from_static("x-forwarded-uri");
 pub static X_REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
+pub static X_REPLACED_PATH: HeaderName = HeaderName::from_static("x-replaced-path");
 
 /// Returns the items of a header that is a list, from all its lines.
 pub fn list_items<'a>(
@@ -28,6 +29,13 @@ pub fn list_items<'a>(
 /// Returns true if a header that is a list has this item.
 pub fn has_item(headers: &HeaderMap, name: &HeaderName, item: &str) -> bool {
     list_items(headers, name).any(|found| found.eq_ignore_ascii_case(item.as_bytes()))
+}
+
+/// Tells caches that a response depends on this header of the request.
+pub fn add_vary(headers: &mut HeaderMap, name: &'static str) {
+    if !has_item(headers, &header::VARY, name) {
+        headers.append(header::VARY, HeaderValue::from_static(name));
+    }
 }
 
 fn remove_where(headers: &mut HeaderMap, is_unwanted: impl Fn(&str) -> bool) {

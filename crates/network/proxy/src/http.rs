@@ -4,4 +4,5 @@ mod client;
 pub mod connection;
 mod head;
 mod request;
+mod streams;
 mod tunnel;

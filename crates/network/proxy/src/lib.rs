@@ -5,13 +5,14 @@
 //! second process on the same sockets, and the first one finishes its connections.
 //!
 //! A request passes `http` (the client's connection and the checks), `router`, `middleware` and `upstream` (the choice of a
-//! replica and the connection to it). No body is buffered.
+//! replica and the connection to it). Bodies are streamed.
 
 #![warn(clippy::unwrap_used)]
 
 mod activity;
 mod body;
 mod certificates;
+mod conditions;
 pub mod control;
 mod counters;
 mod headers;
@@ -34,6 +35,7 @@ mod table;
 mod tcp;
 #[cfg(test)]
 mod tests;
+mod translation;
 mod udp;
 mod upstream;
 mod workers;
@@ -45,4 +47,5 @@ pub use table::{
     Backend, BackendProtocol, BasicAuth, ForwardAuth, HEALTH_PATH, HostCertificate, HttpRoute, ListenAddress,
     Middleware, PathMatch, PlainHttp, PortRoute, ProxyCertificates, ProxyTable, Replica, ReplicaAddress, RouteAction,
 };
+pub use translation::RouteTranslation;
 pub use upstream::dialer::{LENDER_SOCKET, RELAY_SOCKET};

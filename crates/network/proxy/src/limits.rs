@@ -1,4 +1,4 @@
-//! The limits of the ingress process. `docs/ingress.md` lists those that clients can meet.
+//! The limits of the ingress process. `docs/ingress-traffic.md` lists those that clients can meet.
 
 use std::time::Duration;
 
@@ -12,8 +12,20 @@ pub const HEAD_BYTES_MAX: usize = 32 << 10;
 pub const BUFFER_BYTES_MAX: usize = 128 << 10;
 /// Time limit of a TLS handshake, and of a request's headers from their first byte on.
 pub const HEAD_TIME: Duration = Duration::from_secs(10);
-/// Time for which a client may send nothing of its body, or take nothing of a response.
+/// The most headers in a response of HTTP/1.
+pub const RESPONSE_HEADERS_MAX: usize = 1_000;
+/// Time for which a client may send nothing of its body. On a full port, it may take nothing of a response for as long.
 pub const STALL_TIME: Duration = Duration::from_secs(60);
+/// Time for which a client may take nothing of a response while its port has room, as a paused video player does.
+pub const PAUSE_TIME: Duration = Duration::from_secs(3_600);
+/// Time for which a body with `Expect: 100-continue` waits for a replica that does not know that header.
+pub const CONTINUE_TIME: Duration = Duration::from_secs(1);
+/// The longest request without a length that the middleware `buffering` gives one.
+pub const BUFFERED_BYTES_MAX: usize = 1 << 20;
+/// The most requests that are buffered at a time. Further ones are streamed.
+pub const BUFFERED_REQUESTS_MAX: usize = 64;
+/// The most sources that one rate limit tells apart. Further ones share a bucket.
+pub const RATE_SOURCES_MAX: usize = 65_536;
 /// Time after which a connection without a request is closed. Load balancers commonly close theirs after 60 s.
 pub const IDLE_TIME: Duration = Duration::from_secs(75);
 /// Time for which a request waits while its route has no replica that can be reached.
@@ -56,6 +68,8 @@ pub const WORKERS_MAX: usize = 8;
 pub(crate) struct TimeLimits {
     pub head: Duration,
     pub stall: Duration,
+    pub pause: Duration,
+    pub continue_wait: Duration,
     pub replica_wait: Duration,
     pub refused_wait: Duration,
 }
@@ -65,6 +79,8 @@ impl Default for TimeLimits {
         Self {
             head: HEAD_TIME,
             stall: STALL_TIME,
+            pause: PAUSE_TIME,
+            continue_wait: CONTINUE_TIME,
             replica_wait: REPLICA_WAIT_TIME,
             refused_wait: REFUSED_WAIT_TIME,
         }

@@ -1,28 +1,39 @@
 //! The steps between the match of a route and its replica.
 
 mod basic_auth;
+mod body_limits;
+pub mod compress;
+mod cors;
 mod forward_auth;
 pub mod invalid;
+pub mod kept_parts;
 pub mod password;
+pub mod rate_limit;
 pub mod redirect;
+mod rewrite;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use hyper::header::{HeaderMap, HeaderName, HeaderValue};
-use hyper::{Request, StatusCode, Uri};
+use hyper::{Request, StatusCode};
 use regex_lite::Regex;
+use revoada_routes::{BodyLimits, Compression, replace_matches};
 
 use self::basic_auth::BasicAuthStep;
+use self::compress::AcceptedCoding;
+use self::cors::CorsStep;
 use self::forward_auth::ForwardAuthStep;
 use self::invalid::{InvalidMiddleware, settable_header};
+use self::kept_parts::PartsUpdate;
 use self::password::PasswordChecker;
+use self::rate_limit::RateLimiter;
 use self::redirect::{RequestOrigin, WebPorts};
 use crate::body::RequestBody;
-use crate::headers::{X_FORWARDED_PREFIX, remove_spellings};
+use crate::headers::remove_spellings;
 use crate::ip_range::{IpRange, any_contains};
-use crate::path::{as_sent, lenient_reading};
+use crate::path::as_sent;
 use crate::reply::{self, Reply};
 use crate::table::{Backend, Middleware};
 use crate::upstream::exchange::Caller;
@@ -37,6 +48,13 @@ pub struct StepContext<'a> {
     pub client: Option<IpAddr>,
 }
 
+/// What steps have noted about a request, for its response.
+#[derive(Default)]
+pub struct StepNotes {
+    origin: Option<HeaderValue>,
+    coding: AcceptedCoding,
+}
+
 /// A middleware that is ready to run.
 pub enum Step {
     RedirectScheme {
@@ -45,7 +63,7 @@ pub enum Step {
         permanent: bool,
     },
     RedirectRegex {
-        regex: Regex,
+        regex: Arc<Regex>,
         replacement: String,
         permanent: bool,
     },
@@ -58,6 +76,15 @@ pub enum Step {
     BasicAuth(BasicAuthStep),
     ForwardAuth(ForwardAuthStep),
     AllowList(Vec<IpRange>),
+    ReplacePath(String),
+    ReplacePathRegex {
+        regex: Arc<Regex>,
+        replacement: String,
+    },
+    Cors(CorsStep),
+    Compress(Compression),
+    BodyLimits(BodyLimits),
+    RateLimit(Arc<RateLimiter>),
 }
 
 /// Headers to set, or to remove if the value is empty.
@@ -68,6 +95,7 @@ impl Step {
     pub fn compile(
         middleware: &Middleware,
         ports: WebPorts,
+        parts: &mut PartsUpdate<'_>,
         service: impl FnOnce(&Backend) -> Arc<Service>,
     ) -> Result<Self, InvalidMiddleware> {
         Ok(match middleware {
@@ -81,7 +109,7 @@ impl Step {
                 replacement,
                 permanent,
             } => Self::RedirectRegex {
-                regex: Regex::new(regex).map_err(|_| InvalidMiddleware::Regex(regex.clone()))?,
+                regex: parts.regex(regex)?,
                 replacement: replacement.clone(),
                 permanent: *permanent,
             },
@@ -95,11 +123,25 @@ impl Step {
             Middleware::BasicAuth(auth) => Self::BasicAuth(BasicAuthStep::parse(auth)?),
             Middleware::ForwardAuth(auth) => Self::ForwardAuth(ForwardAuthStep::parse(auth, service(&auth.backend))?),
             Middleware::AllowList(ranges) => Self::AllowList(ranges.clone()),
+            Middleware::ReplacePath(path) => Self::ReplacePath(path.clone()),
+            Middleware::ReplacePathRegex { regex, replacement } => Self::ReplacePathRegex {
+                regex: parts.regex(regex)?,
+                replacement: replacement.clone(),
+            },
+            Middleware::Cors(cors) => Self::Cors(CorsStep::parse(cors, parts)?),
+            Middleware::Compress(compression) => Self::Compress(compression.clone()),
+            Middleware::BodyLimits(limits) => Self::BodyLimits(*limits),
+            Middleware::RateLimit { name, limit } => Self::RateLimit(parts.limiter(name, limit)),
         })
     }
 
     /// Changes a request, or returns the response that ends it.
-    pub async fn run(&self, request: &mut Request<RequestBody>, context: &StepContext<'_>) -> Option<Reply> {
+    pub async fn run(
+        &self,
+        request: &mut Request<RequestBody>,
+        context: &StepContext<'_>,
+        notes: &mut StepNotes,
+    ) -> Option<Reply> {
         match self {
             &Self::RedirectScheme { https, port, permanent } => {
                 let location =
@@ -112,17 +154,19 @@ impl Step {
                 permanent,
             } => {
                 let url = context.origin.url(request);
-                let location = regex.replace_all(&url, replacement);
+                let Some(location) = replace_matches(regex, &url, replacement) else {
+                    return Some(reply::bad_request(rewrite::TOO_MANY_MATCHES));
+                };
                 (location != url).then(|| redirect::to(&location, request.method(), *permanent))
             }
             Self::Headers { request: changes, .. } => {
                 changes.apply(request.headers_mut());
                 None
             }
-            Self::StripPrefix(prefixes) => strip_prefix(request, prefixes),
+            Self::StripPrefix(prefixes) => rewrite::strip_prefix(request, prefixes),
             Self::AddPrefix(prefix) => {
                 let path = format!("{}{}", prefix.trim_end_matches('/'), request.uri().path());
-                set_path(request, path)
+                rewrite::set_path(request, path)
             }
             Self::BasicAuth(step) => Box::pin(step.run(request.headers_mut(), context.passwords)).await,
             Self::ForwardAuth(step) => Box::pin(step.run(request, context.origin, context.caller)).await,
@@ -130,42 +174,31 @@ impl Step {
                 let is_allowed = context.client.is_some_and(|client| any_contains(ranges, client));
                 (!is_allowed).then(|| reply::text(StatusCode::FORBIDDEN, "403 Forbidden\n"))
             }
+            Self::ReplacePath(path) => rewrite::replace_path(request, path),
+            Self::ReplacePathRegex { regex, replacement } => rewrite::replace_in_path(request, regex, replacement),
+            Self::Cors(step) => {
+                notes.origin = request.headers().get(hyper::header::ORIGIN).cloned();
+                step.answer_preflight(request)
+            }
+            Self::Compress(_) => {
+                notes.coding = AcceptedCoding::of(request);
+                None
+            }
+            Self::BodyLimits(limits) => Box::pin(body_limits::limit_request(limits, request)).await,
+            Self::RateLimit(limiter) => Box::pin(limiter.admit(request.headers(), context)).await,
         }
     }
 
     /// Changes the response to a request that has passed this step.
-    pub fn finish(&self, reply: &mut Reply) {
-        if let Self::Headers { response, .. } = self {
-            response.apply(reply.headers_mut());
+    pub fn finish(&self, reply: &mut Reply, notes: &StepNotes) {
+        match self {
+            Self::Headers { response, .. } => response.apply(reply.headers_mut()),
+            Self::Cors(step) => step.finish(reply.headers_mut(), notes.origin.as_ref()),
+            Self::Compress(compression) => compress::finish(compression, notes.coding, reply),
+            Self::BodyLimits(limits) => body_limits::limit_response(limits, reply),
+            _ => {}
         }
     }
-}
-
-fn strip_prefix(request: &mut Request<RequestBody>, prefixes: &[String]) -> Option<Reply> {
-    let path = request.uri().path();
-    let stripped = |prefix: &String| {
-        Some((
-            HeaderValue::from_bytes(prefix.as_bytes()).ok()?,
-            path.strip_prefix(&**prefix)?,
-        ))
-    };
-    let (prefix, rest) = prefixes.iter().find_map(stripped)?;
-    let rest = format!("/{}", rest.strip_prefix('/').unwrap_or(rest));
-    request.headers_mut().append(&X_FORWARDED_PREFIX, prefix);
-    set_path(request, rest)
-}
-
-/// Replaces the path, unless that creates a `..`, as `/static../secret` without `/static` does.
-fn set_path(request: &mut Request<RequestBody>, mut path: String) -> Option<Reply> {
-    let is_safe = lenient_reading(&path).is_ok();
-    if let Some(query) = request.uri().query() {
-        path.extend(["?", query]);
-    }
-    match Uri::try_from(path) {
-        Ok(uri) if is_safe => *request.uri_mut() = uri,
-        _ => return Some(reply::bad_request("the path leaves its prefix")),
-    }
-    None
 }
 
 impl HeaderChanges {

@@ -1,5 +1,6 @@
 //! The responses that clients get: those of replicas, and the ingress's own.
 
+use std::error::Error;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -14,6 +15,8 @@ use crate::upstream::exchange::{ExchangeError, ReplicaBody};
 use crate::upstream::service::NoReplica;
 
 pub type Reply = Response<ReplyBody>;
+pub type ReplyError = Box<dyn Error + Send + Sync>;
+pub type ReplyFrame = Option<Result<Frame<Bytes>, ReplyError>>;
 
 pub struct ReplyBody {
     source: ReplySource,
@@ -23,6 +26,8 @@ pub struct ReplyBody {
 enum ReplySource {
     Text(Bytes),
     Replica(ReplicaBody),
+    /// A middleware's form of another body.
+    Changed(Pin<Box<dyn Body<Data = Bytes, Error = ReplyError> + Send>>),
 }
 
 /// Returns a response of the ingress itself.
@@ -74,6 +79,10 @@ pub fn of_failure(error: ExchangeError) -> Reply {
             "408 Request Timeout: the body did not arrive in time\n",
         )),
         ExchangeError::BrokenBody => bad_request("the body is malformed or incomplete"),
+        ExchangeError::LargeBody => closing(text(
+            StatusCode::PAYLOAD_TOO_LARGE,
+            "413 Content Too Large: the body is longer than this route allows\n",
+        )),
     }
 }
 
@@ -95,6 +104,15 @@ pub fn of_replica(mut response: Response<ReplicaBody>) -> Reply {
 }
 
 impl ReplyBody {
+    /// Puts another body around it.
+    pub fn wrap<B>(&mut self, wrap: impl FnOnce(Self) -> B)
+    where
+        B: Body<Data = Bytes, Error = ReplyError> + Send + 'static,
+    {
+        let source = std::mem::replace(&mut self.source, ReplySource::Text(Bytes::new()));
+        self.source = ReplySource::Changed(Box::pin(wrap(Self { source, running: None })));
+    }
+
     /// Keeps a request running until this body is dropped.
     pub fn hold(&mut self, running: RunningRequest) {
         self.running = Some(running);
@@ -103,13 +121,14 @@ impl ReplyBody {
 
 impl Body for ReplyBody {
     type Data = Bytes;
-    type Error = hyper::Error;
+    type Error = ReplyError;
 
-    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
+    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<ReplyFrame> {
         let polled = match &mut self.source {
             ReplySource::Text(text) if text.is_empty() => Poll::Ready(None),
             ReplySource::Text(text) => Poll::Ready(Some(Ok(Frame::data(std::mem::take(text))))),
-            ReplySource::Replica(body) => Pin::new(body).poll_frame(context),
+            ReplySource::Replica(body) => Pin::new(body).poll_frame(context).map_err(Into::into),
+            ReplySource::Changed(body) => body.as_mut().poll_frame(context),
         };
         // hyper asks for the next frame as soon as the client has made room for it.
         if let Some(running) = &mut self.running {
@@ -122,6 +141,7 @@ impl Body for ReplyBody {
         match &self.source {
             ReplySource::Text(text) => text.is_empty(),
             ReplySource::Replica(body) => body.is_end_stream(),
+            ReplySource::Changed(body) => body.is_end_stream(),
         }
     }
 
@@ -129,6 +149,7 @@ impl Body for ReplyBody {
         match &self.source {
             ReplySource::Text(text) => SizeHint::with_exact(text.len() as u64),
             ReplySource::Replica(body) => body.size_hint(),
+            ReplySource::Changed(body) => body.size_hint(),
         }
     }
 }

@@ -8,12 +8,13 @@ use std::collections::HashMap;
 use crate::path::as_sent;
 use crate::table::PathMatch;
 
-/// The routes of one scheme.
-pub struct Router<T> {
-    names: HashMap<Box<str>, HostPaths<T>>,
+/// The routes of one scheme, as an `H` for each host.
+#[derive(Default)]
+pub struct Router<H> {
+    names: HashMap<Box<str>, H>,
     /// The wildcards, by the name after `*.`.
-    wildcards: HashMap<Box<str>, HostPaths<T>>,
-    other_names: HostPaths<T>,
+    wildcards: HashMap<Box<str>, H>,
+    other_names: H,
 }
 
 /// The routes of one host.
@@ -55,19 +56,9 @@ impl<T> Default for HostPaths<T> {
     }
 }
 
-impl<T> Default for Router<T> {
-    fn default() -> Self {
-        Self {
-            names: HashMap::new(),
-            wildcards: HashMap::new(),
-            other_names: HostPaths::default(),
-        }
-    }
-}
-
-impl<T> Router<T> {
+impl<H: Default> Router<H> {
     /// Returns the routes of a host, to add some.
-    pub fn host_mut(&mut self, host: Option<&str>) -> &mut HostPaths<T> {
+    pub fn host_mut(&mut self, host: Option<&str>) -> &mut H {
         let Some(host) = host.map(str::to_ascii_lowercase) else {
             return &mut self.other_names;
         };
@@ -78,7 +69,7 @@ impl<T> Router<T> {
     }
 
     /// Returns the routes of the most specific host that matches a name in lower case.
-    pub fn host(&self, name: &str) -> &HostPaths<T> {
+    pub fn host(&self, name: &str) -> &H {
         let wildcard = || self.wildcards.get(name.split_once('.')?.1);
         self.names.get(name).or_else(wildcard).unwrap_or(&self.other_names)
     }
@@ -106,19 +97,32 @@ impl<T> HostPaths<T> {
         });
     }
 
-    pub fn find(&self, path: &str) -> Option<&T> {
-        let path = path.as_bytes();
-        let lengths = self.lengths.iter().take_while(|length| **length <= path.len());
-        let candidates = lengths.flat_map(|&length| {
+    pub const fn is_empty(&self) -> bool {
+        self.lengths.is_empty()
+    }
+
+    /// Returns the entries that match a path, each with the length of its own.
+    fn entries<'a>(&'a self, path: &[u8]) -> impl Iterator<Item = (usize, &'a PathEntry<T>)> {
+        let lengths = self.lengths.iter().take_while(move |length| **length <= path.len());
+        let candidates = lengths.flat_map(move |&length| {
             let entries = self.by_path.get(&path[..length]).into_iter().flatten();
             entries.map(move |entry| (length, entry))
         });
-        let matching = candidates.filter(|(length, entry)| match entry.continuation {
+        candidates.filter(move |(length, entry)| match entry.continuation {
             Continuation::Anything => true,
             Continuation::Segments => matches!(path.get(*length), None | Some(b'/')),
             Continuation::Nothing => *length == path.len(),
-        });
-        let best = matching.max_by_key(|(length, entry)| {
+        })
+    }
+
+    /// Returns all that match a path.
+    pub fn matching<'a>(&'a self, path: &str) -> impl Iterator<Item = &'a T> {
+        self.entries(path.as_bytes()).map(|(_, entry)| &entry.target)
+    }
+
+    /// Returns the best one for a path.
+    pub fn find(&self, path: &str) -> Option<&T> {
+        let best = self.entries(path.as_bytes()).max_by_key(|(length, entry)| {
             let is_exact = entry.continuation == Continuation::Nothing;
             (entry.priority, *length, is_exact, entry.precedence, entry.continuation)
         });
@@ -132,7 +136,7 @@ mod tests {
 
     #[test]
     fn the_most_specific_host_and_then_the_longest_path_wins() {
-        let mut router = Router::default();
+        let mut router = Router::<HostPaths<_>>::default();
         let prefix = |path: &str| PathMatch::Prefix(path.into());
         for (host, path, name) in [
             (Some("a.test"), prefix("/"), "root"),

@@ -1,24 +1,29 @@
 //! A table in the form in which requests use it.
 
+pub mod choice;
+
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use self::choice::{HostRoutes, Protection, RouteStanding};
+use crate::conditions::Conditions;
 use crate::counters::LiveCounters;
 use crate::ip_range::IpRange;
 use crate::middleware::Step;
 use crate::middleware::invalid::InvalidMiddleware;
+use crate::middleware::kept_parts::{KeptParts, PartsUpdate};
 use crate::middleware::redirect::WebPorts;
 use crate::router::{Precedence, Router};
-use crate::table::{HttpRoute, ListenAddress, PlainHttp, ProxyTable, RouteAction};
+use crate::table::{HttpRoute, ListenAddress, Middleware, PlainHttp, ProxyTable, RouteAction};
 use crate::upstream::registry::RegistryUpdate;
 use crate::upstream::service::Service;
 
 /// It never changes. A new table replaces it as a whole.
 #[derive(Default)]
 pub struct Routing {
-    pub http: Router<Arc<Route>>,
-    pub https: Router<Arc<Route>>,
+    pub http: Router<HostRoutes>,
+    pub https: Router<HostRoutes>,
     pub ports: HashMap<ListenAddress, PortRole>,
     pub is_draining: bool,
     pub trusted_proxies: Vec<IpRange>,
@@ -29,6 +34,7 @@ pub struct Routing {
     pub unrouted: Arc<LiveCounters>,
     /// The routes that are unavailable because of a middleware.
     pub problems: Vec<String>,
+    kept: KeptParts,
 }
 
 pub struct Route {
@@ -36,6 +42,11 @@ pub struct Route {
     pub steps: Vec<Step>,
     /// None if no request passes.
     pub service: Option<Arc<Service>>,
+    /// The port to which plain HTTP is redirected while the host has a certificate.
+    pub certified_port: Option<u16>,
+    /// Those of its middlewares that keep clients out, each with the position of its step.
+    pub guards: Vec<(usize, Middleware)>,
+    pub standing: RouteStanding,
 }
 
 /// What a port of the machine serves.
@@ -67,10 +78,12 @@ impl Routing {
             http: port_of(table.http, 80),
             https: port_of(table.https, 443),
         };
+        let mut parts = PartsUpdate::new(&former.kept);
         for route in &table.routes {
             let counters = routing.counters_of(&route.id, former);
-            routing.add(route, counters, web_ports, upstreams);
+            routing.add(route, counters, web_ports, upstreams, &mut parts);
         }
+        routing.kept = parts.finish();
         for port in &table.ports {
             let is_udp = matches!(port.listen, ListenAddress::Udp(_));
             let forwarded = ForwardedPort {
@@ -98,13 +111,16 @@ impl Routing {
         counters: Arc<LiveCounters>,
         ports: WebPorts,
         upstreams: &mut RegistryUpdate<'_>,
+        parts: &mut PartsUpdate<'_>,
     ) {
-        let mut compiled = Route {
-            counters: counters.clone(),
-            steps: Vec::new(),
-            service: None,
+        let mut compiled = Route::closed(counters.clone(), RouteStanding::of(route));
+        // A route whose conditions cannot be used is closed for all requests of its path.
+        let conditions = Conditions::compile(route, parts);
+        let (conditions, result) = match conditions {
+            Ok(conditions) => (conditions, compiled.forward(route, ports, upstreams, parts)),
+            Err(error) => (Some(Conditions::of_path(&route.path)), Err(error)),
         };
-        if let Err(error) = compiled.forward(route, ports, upstreams) {
+        if let Err(error) = result {
             self.problems
                 .push(format!("the route {} answers 503: {error}", route.id));
         }
@@ -113,16 +129,16 @@ impl Routing {
         } else {
             Precedence::Refusal
         };
-        let compiled = Arc::new(compiled);
-        let insert = |router: &mut Router<_>, precedence, target| {
-            let paths = router.host_mut(route.host.as_deref());
-            paths.insert(&route.path, route.priority, precedence, target);
+        let (compiled, conditions) = (Arc::new(compiled), conditions.map(Arc::new));
+        let insert = |router: &mut Router<HostRoutes>, precedence, target| {
+            let routes = router.host_mut(route.host.as_deref());
+            routes.insert(route, conditions.clone(), precedence, target);
         };
         // A host that has routes for one scheme must not fall to a wildcard in the other, which may be another namespace's.
         self.http.host_mut(route.host.as_deref());
         self.https.host_mut(route.host.as_deref());
         match route.http {
-            PlainHttp::Serve => insert(&mut self.http, precedence, compiled.clone()),
+            PlainHttp::Serve | PlainHttp::RedirectIfCertified => insert(&mut self.http, precedence, compiled.clone()),
             PlainHttp::Redirect => {
                 let step = Step::RedirectScheme {
                     https: true,
@@ -130,9 +146,8 @@ impl Routing {
                     permanent: true,
                 };
                 let redirect = Route {
-                    counters,
                     steps: vec![step],
-                    service: None,
+                    ..Route::closed(counters, compiled.standing.of_redirect())
                 };
                 insert(&mut self.http, Precedence::Redirect, Arc::new(redirect));
             }
@@ -145,24 +160,47 @@ impl Routing {
 }
 
 impl Route {
+    const fn closed(counters: Arc<LiveCounters>, standing: RouteStanding) -> Self {
+        Self {
+            counters,
+            steps: Vec::new(),
+            service: None,
+            certified_port: None,
+            guards: Vec::new(),
+            standing,
+        }
+    }
+
     /// Gives it the middlewares and the service of `route`: all of them, or none.
     fn forward(
         &mut self,
         route: &HttpRoute,
         ports: WebPorts,
         upstreams: &mut RegistryUpdate<'_>,
+        parts: &mut PartsUpdate<'_>,
     ) -> Result<(), InvalidMiddleware> {
         let RouteAction::Forward { middlewares, backend } = &route.action else {
             return Ok(());
         };
-        let name = format!("{:?}", (&route.id, &route.host, &route.path, route.https));
+        let name = format!(
+            "{:?}",
+            (&route.id, &route.host, &route.path, &route.matcher, route.https)
+        );
         let steps = middlewares.iter().map(|middleware| {
-            Step::compile(middleware, ports, |server| {
+            Step::compile(middleware, ports, parts, |server| {
                 upstreams.service(format!("{name} auth"), server, false)
             })
         });
         self.steps = steps.collect::<Result<_, _>>()?;
         self.service = Some(upstreams.service(name, backend, false));
+        self.certified_port = (route.http == PlainHttp::RedirectIfCertified).then_some(ports.https);
+        let guards = middlewares.iter().enumerate().filter(|(_, one)| one.is_guard());
+        self.guards = guards.map(|(at, guard)| (at, guard.clone())).collect();
+        self.standing.protection = if self.guards.is_empty() {
+            Protection::Open
+        } else {
+            Protection::Guarded
+        };
         Ok(())
     }
 }

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::SocketAddr;
 
+use revoada_routes::{AuthDialect, BodyLimits, Compression, Cors, RateLimit, RouteMatcher};
 use serde::{Deserialize, Serialize};
 
 use crate::ip_range::IpRange;
@@ -42,6 +43,8 @@ pub struct ProxyTable {
 /// The most specific host is chosen first: the name, then its wildcard, then the routes without a host. Only that host's
 /// routes for the request's scheme are considered. Among them the highest priority wins, then the longest path, then an exact
 /// path, then a refusal. If a trusted proxy has ended the client's TLS and no HTTPS route matches, an HTTP route serves.
+///
+/// Routes with a matcher then compete with that route by their ranks, but none takes a request past the guards of another.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct HttpRoute {
@@ -52,8 +55,14 @@ pub struct HttpRoute {
     pub host: Option<String>,
     /// The paths that it matches.
     pub path: PathMatch,
-    /// Its rank among the matching routes of its host; usually 0.
+    /// Decides among the matching routes of its host that have no matcher; usually 0.
     pub priority: i64,
+    /// Its further conditions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub matcher: Option<RouteMatcher>,
+    /// Traefik's priority. Only routes on a host with matchers need one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rank: Option<i64>,
     /// Its part in plain HTTP.
     pub http: PlainHttp,
     /// It matches requests over TLS.
@@ -82,6 +91,8 @@ pub enum PlainHttp {
     Serve,
     /// It redirects them to HTTPS. A route that serves the same host and path comes first.
     Redirect,
+    /// It matches them, and redirects them to HTTPS while their host has a certificate.
+    RedirectIfCertified,
     /// It does not match them.
     Ignore,
 }
@@ -199,6 +210,28 @@ pub enum Middleware {
     ForwardAuth(ForwardAuth),
     /// Answers 403 to clients outside these ranges.
     AllowList(Vec<IpRange>),
+    /// Replaces the path, and names the former one in `X-Replaced-Path`.
+    ReplacePath(String),
+    /// The same for the parts of the path that match.
+    ReplacePathRegex {
+        /// The regular expression.
+        regex: String,
+        /// The new text, with `${1}` for a group.
+        replacement: String,
+    },
+    /// Answers preflight requests, and lets other origins read responses.
+    Cors(Cors),
+    /// Compresses responses.
+    Compress(Compression),
+    /// Limits the lengths of bodies.
+    BodyLimits(BodyLimits),
+    /// Answers 429 to sources that send too many requests.
+    RateLimit {
+        /// The name of its buckets, which several routes may share. They last from one table to the next.
+        name: String,
+        /// The limit.
+        limit: RateLimit,
+    },
 }
 
 /// HTTP's basic authentication.
@@ -227,6 +260,9 @@ pub struct ForwardAuth {
     pub request_headers: Vec<String>,
     /// The headers of the server's answer that the service gets. The client's own headers of these names are removed.
     pub response_headers: Vec<String>,
+    /// The conventions of the server.
+    #[serde(skip_serializing_if = "AuthDialect::is_default")]
+    pub dialect: AuthDialect,
 }
 
 /// A TCP or UDP port that leads to a service.
@@ -303,6 +339,13 @@ impl RouteAction {
             _ => None,
         });
         of_middlewares.chain([backend]).collect()
+    }
+}
+
+impl Middleware {
+    /// Returns true if it keeps some clients out.
+    pub(crate) const fn is_guard(&self) -> bool {
+        matches!(self, Self::BasicAuth(_) | Self::ForwardAuth(_) | Self::AllowList(_))
     }
 }
 

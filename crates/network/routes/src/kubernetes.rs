@@ -1,12 +1,22 @@
 //! Kubernetes' Ingress.
 
+mod nginx;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
 use serde_json::Value;
 
+use self::nginx::NginxOptions;
 use crate::host::parse_host;
+use crate::matcher::{RequestTest, RouteCondition, RouteMatcher};
 use crate::route::{
-    BackendPort, BackendProtocol, HttpRoute, RouteAction, RouteBackend, RouteHost, RoutePath, RouteSet,
+    BackendPort, HttpRoute, HttpsSource, RouteAction, RouteBackend, RouteHost, RoutePath, RouteSet, rank_of,
 };
-use crate::traefik::schemes_of;
+use crate::{MATCHER_WITHHELD, RouteReading};
+
+/// The start of the paths at which a CA asks for its challenges, over plain HTTP (RFC 8555, section 8.3).
+const CHALLENGE_PATH: &str = "/.well-known/acme-challenge/";
 
 /// The domains, with their subdomains, of annotations in which tools keep their books.
 const BOOKKEEPING_DOMAINS: [&str; 9] = [
@@ -60,18 +70,23 @@ fn unknown_key(part: &Value, place: &str, known: &[&str]) -> Option<String> {
 struct IngressOptions {
     blocked: Option<String>,
     has_tls: bool,
-    /// A route with TLS also serves plain HTTP.
+    /// Its entry points have a route with TLS also serve plain HTTP.
     keeps_http: bool,
-    protocol: BackendProtocol,
+    /// Its entry points are all for plain HTTP, which it keeps if another Ingress gives its host TLS.
+    is_only_http: bool,
+    nginx: NginxOptions,
+}
+
+fn unknown_annotation(key: &str) -> String {
+    format!("the annotation {key:.200} is not known, or not with this value")
 }
 
 impl IngressOptions {
-    fn read(ingress: &Value) -> Self {
+    fn read(ingress: &Value, reading: RouteReading<'_>) -> Self {
         let (mut options, spec) = (Self::default(), &ingress["spec"]);
         for (key, value) in ingress["metadata"]["annotations"].as_object().into_iter().flatten() {
             let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-            if !is_bookkeeping(key) && !options.take(key, &text) {
-                let reason = format!("the annotation {key:.200} is not known, or not with this value");
+            if let Err(reason) = options.take(key, &text, reading) {
                 options.blocked.get_or_insert(reason);
             }
         }
@@ -86,27 +101,27 @@ impl IngressOptions {
         options
     }
 
-    /// Takes an annotation. Returns false unless the ingress does what it asks for.
-    fn take(&mut self, key: &str, value: &str) -> bool {
-        let traefik = key.strip_prefix("traefik.ingress.kubernetes.io/router.");
-        match (traefik, key.strip_prefix("nginx.ingress.kubernetes.io/"), value) {
-            (.., class) if key == "kubernetes.io/ingress.class" => return CLASSES.contains(&class),
-            (Some("entrypoints"), _, names) => match schemes_of(names.split(',').map(str::trim)) {
-                Ok((http, https)) => (self.keeps_http, self.has_tls) = (http && https, self.has_tls || https),
-                Err(_) => return false,
-            },
-            (Some("tls"), _, "true") | (Some("tls.certresolver"), ..) => self.has_tls = true,
-            (_, Some("force-ssl-redirect"), "true") => self.has_tls = true,
-            (_, Some("ssl-redirect"), "false") => self.keeps_http = true,
-            (_, Some("backend-protocol"), "GRPC") => self.protocol = BackendProtocol::H2c,
-            (_, Some("backend-protocol"), "HTTPS" | "GRPCS") => self.protocol = BackendProtocol::Https,
-            (_, Some("backend-protocol"), "HTTP")
-            | (_, Some("ssl-redirect"), "true")
-            | (_, Some("force-ssl-redirect"), "false")
-            | (_, Some("proxy-body-size"), "0") => {}
-            _ => return false,
+    /// Takes an annotation. Returns the reason to block the routes unless the ingress does what it asks for.
+    fn take(&mut self, key: &str, value: &str, reading: RouteReading<'_>) -> Result<(), String> {
+        if let Some(name) = key.strip_prefix(nginx::PREFIX) {
+            return self
+                .nginx
+                .take(name, value.trim())
+                .ok_or_else(|| unknown_annotation(key));
         }
-        true
+        match (key.strip_prefix("traefik.ingress.kubernetes.io/router."), value) {
+            _ if is_bookkeeping(key) => {}
+            (_, class) if key == "kubernetes.io/ingress.class" && CLASSES.contains(&class) => {}
+            (Some("entrypoints"), names) => {
+                let schemes = reading.settings.schemes_of(names.split(',').map(str::trim));
+                let (http, https) = schemes.map_err(|reason| format!("the annotation {key}: {reason}"))?;
+                (self.keeps_http, self.has_tls) = (http && https, self.has_tls || https);
+                self.is_only_http = !https;
+            }
+            (Some("tls"), "true") | (Some("tls.certresolver"), _) => self.has_tls = true,
+            _ => return Err(unknown_annotation(key)),
+        }
+        Ok(())
     }
 
     /// Makes the route of a backend for all paths of a host.
@@ -118,21 +133,70 @@ impl IngressOptions {
         };
         let covers = |tls: &&Value| items(&tls["hosts"]).is_empty() || items(&tls["hosts"]).iter().any(names_host);
         let tls = items(&spec["tls"]).iter().find(covers);
-        let https = (tls.is_some() || self.has_tls) && *host != RouteHost::Any;
+        let https = (tls.is_some() || self.has_tls || self.nginx.forces_tls) && *host != RouteHost::Any;
         let service = backend["service"]["name"].as_str().unwrap_or_default();
-        let action = self
-            .blocked
-            .clone()
-            .map_or_else(|| self.action(place, backend), RouteAction::Block);
-        let secret = tls
-            .and_then(|tls| tls["secretName"].as_str())
-            .filter(|name| !name.is_empty());
+        let (action, middlewares) = match (&self.blocked, self.nginx.middlewares(host)) {
+            (None, Ok(middlewares)) => (self.action(place, backend), middlewares),
+            (Some(reason), _) => (RouteAction::Block(reason.clone()), Vec::new()),
+            (None, Err(reason)) => (RouteAction::Block(reason), Vec::new()),
+        };
+        let keeps_http = (self.keeps_http || self.nginx.keeps_http) && !self.nginx.forces_tls;
         HttpRoute {
-            http: !https || self.keeps_http,
+            http: !https || keeps_http,
             https,
-            tls_secret: secret.map(str::to_owned),
+            https_source: match https {
+                true => HttpsSource::Written,
+                false => HttpsSource::OtherIngress {
+                    keeps_http: keeps_http || self.is_only_http,
+                },
+            },
+            tls_secret: tls.and_then(secret_of),
+            middlewares: middlewares.into(),
             ..HttpRoute::new(place, service, host.clone(), action)
         }
+    }
+
+    /// Narrows a route to an item of `http.paths`. Returns the reason why its paths are not known.
+    fn narrow(&self, route: &mut HttpRoute, item: &Value, reading: RouteReading<'_>) -> Result<(), String> {
+        let text = match &item["path"] {
+            Value::Null => "/",
+            path => path
+                .as_str()
+                .map_or("?", |text| if text.is_empty() { "/" } else { text }),
+        };
+        let is_regex = self.nginx.has_regexes(text) && text.starts_with('/');
+        let path = match (item["pathType"].as_str(), text.trim_end_matches('/')) {
+            (Some("Exact"), _) => RoutePath::Exact(text.to_owned()),
+            (Some("Prefix"), "") => RoutePath::all(),
+            (Some("Prefix"), segments) if !is_regex => RoutePath::Segments(segments.to_owned()),
+            (Some("Prefix" | "ImplementationSpecific") | None, _) => RoutePath::Prefix(text.to_owned()),
+            (Some(other), _) => return Err(format!("the pathType {other:.64} is not known")),
+        };
+        if RoutePath::is_plain(text) {
+            route.path = path;
+        } else if !is_regex {
+            return Err(format!("{:?} is not a plain path", format!("{text:.64}")));
+        } else if !reading.allows_matchers {
+            return Err(MATCHER_WITHHELD.to_owned());
+        } else {
+            let test = RequestTest::of_path_regex(format!("(?i)^{text}"))?;
+            route.priority = Some(rank_of(&route.host, text));
+            route.matcher = Some(RouteMatcher {
+                conditions: vec![RouteCondition { test, negated: false }],
+                ..RouteMatcher::default()
+            });
+        }
+        if let Some(rewrite) = self.nginx.rewrite(text)?.filter(|_| route.blocked().is_none()) {
+            route.middlewares = Arc::from_iter(route.middlewares.iter().cloned().chain(rewrite));
+        }
+        // As in ingress-nginx. The CA comes before there is a certificate.
+        if text.starts_with(CHALLENGE_PATH) {
+            route.http = true;
+            if let HttpsSource::OtherIngress { keeps_http } = &mut route.https_source {
+                *keeps_http = true;
+            }
+        }
+        Ok(())
     }
 
     fn action(&self, place: &str, backend: &Value) -> RouteAction {
@@ -151,7 +215,7 @@ impl IngressOptions {
             (None, Some(service), Some(port)) => RouteAction::Forward(RouteBackend {
                 service: service.to_owned(),
                 port,
-                protocol: self.protocol,
+                protocol: self.nginx.protocol,
             }),
             _ => RouteAction::Block(
                 "its backend needs service.name, and service.port with a number or a name".to_owned(),
@@ -160,30 +224,23 @@ impl IngressOptions {
     }
 }
 
-/// Returns the paths of an item of `http.paths`, or else the reason why they are not known.
-fn path_of(item: &Value) -> Result<RoutePath, String> {
-    let text = match &item["path"] {
-        Value::Null => "/",
-        path => path
-            .as_str()
-            .map_or("?", |text| if text.is_empty() { "/" } else { text }),
-    };
-    if !RoutePath::is_plain(text) {
-        return Err(format!("{:?} is not a plain path", format!("{text:.64}")));
-    }
-    match (item["pathType"].as_str(), text.trim_end_matches('/')) {
-        (Some("Exact"), _) => Ok(RoutePath::Exact(text.to_owned())),
-        (Some("Prefix"), "") => Ok(RoutePath::all()),
-        (Some("Prefix"), segments) => Ok(RoutePath::Segments(segments.to_owned())),
-        (Some("ImplementationSpecific") | None, _) => Ok(RoutePath::Prefix(text.to_owned())),
-        (Some(other), _) => Err(format!("the pathType {other:.64} is not known")),
-    }
+fn secret_of(tls: &Value) -> Option<String> {
+    let name = tls["secretName"].as_str().filter(|name| !name.is_empty());
+    name.map(str::to_owned)
 }
 
 /// Adds the routes of an Ingress.
-pub(crate) fn read(ingress: &Value, set: &mut RouteSet) {
-    let (options, spec) = (IngressOptions::read(ingress), &ingress["spec"]);
-    let mut hosts = std::collections::BTreeSet::new();
+pub(crate) fn read(ingress: &Value, reading: RouteReading<'_>, set: &mut RouteSet) {
+    let (options, spec) = (IngressOptions::read(ingress, reading), &ingress["spec"]);
+    for tls in items(&spec["tls"]) {
+        for host in items(&tls["hosts"])
+            .iter()
+            .filter_map(|host| parse_host(host.as_str()?).ok())
+        {
+            set.tls_hosts.entry(host).or_insert_with(|| secret_of(tls));
+        }
+    }
+    let mut hosts = BTreeSet::new();
     for (number, rule) in items(&spec["rules"]).iter().enumerate() {
         let place = format!("spec.rules[{number}]");
         let written = rule["host"]
@@ -212,13 +269,10 @@ pub(crate) fn read(ingress: &Value, set: &mut RouteSet) {
             }
             let (place, backend) = (format!("{place}.http.paths[{number}]"), &item["backend"]);
             let unknown = unknown_key(item, &place, &["path", "pathType", "backend"]);
-            set.http.push(match unknown.map_or_else(|| path_of(item), Err) {
-                Ok(path) => HttpRoute {
-                    path,
-                    ..options.route(spec, &place, &host, backend)
-                },
-                Err(reason) => unreadable(&place, backend, reason),
-            });
+            let mut route = options.route(spec, &place, &host, backend);
+            let narrowed = unknown.map_or_else(|| options.narrow(&mut route, item, reading), Err);
+            set.http
+                .push(narrowed.map_or_else(|reason| unreadable(&place, backend, reason), |()| route));
         }
         hosts.insert(host);
     }
@@ -226,7 +280,11 @@ pub(crate) fn read(ingress: &Value, set: &mut RouteSet) {
         if items(&spec["rules"]).is_empty() {
             hosts.insert(RouteHost::Any);
         }
-        for route in set.http.iter().filter(|route| route.path == RoutePath::all()) {
+        for route in set
+            .http
+            .iter()
+            .filter(|route| route.path == RoutePath::all() && route.matcher.is_none())
+        {
             hosts.remove(&route.host);
         }
         let route = |host| options.route(spec, "spec.defaultBackend", host, &spec["defaultBackend"]);

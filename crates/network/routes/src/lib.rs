@@ -10,8 +10,13 @@
 
 mod host;
 mod kubernetes;
+mod matcher;
+mod middleware;
+mod middleware_options;
+mod pattern;
 mod plan;
 mod route;
+mod settings;
 #[cfg(test)]
 mod tests;
 mod traefik;
@@ -20,8 +25,13 @@ mod x_ports;
 use std::collections::BTreeMap;
 
 pub use host::{InvalidHost, parse_host};
+pub use matcher::*;
+pub use middleware::{AuthServer, Middleware};
+pub use middleware_options::*;
+pub use pattern::*;
 pub use plan::*;
 pub use route::*;
+pub use settings::*;
 pub use traefik::file::{InvalidMiddlewareFile, is_dynamic_configuration, labels_of_file};
 pub use traefik::several_ports;
 pub use traefik::shared::*;
@@ -70,23 +80,56 @@ pub fn is_ingress(group: &str, kind: &str) -> bool {
     kind == "Ingress" && matches!(group, "networking.k8s.io" | "extensions")
 }
 
-/// Makes the routes of a job or an Ingress.
+/// Makes the routes of a job or an Ingress, in a cluster whose administrator has declared nothing.
 pub fn routes_of(source: RouteSource<'_>) -> RouteSet {
-    let mut set = RouteSet::default();
-    match source {
-        RouteSource::Services(services) => {
-            let (lenders, bindings) = (BTreeMap::new(), BTreeMap::new());
-            let borrower = MiddlewareBorrower::new(&lenders, &bindings, false);
-            return routes_of(RouteSource::Borrowing(services, &borrower));
-        }
-        RouteSource::Borrowing(services, borrower) => {
-            services.iter().for_each(|service| x_ports::read(service, &mut set));
-            traefik::read(services, borrower, &mut set);
-            for service in services {
-                x_ports::add_local_name(service, &mut set);
-            }
-        }
-        RouteSource::Ingress(ingress) => kubernetes::read(ingress, &mut set),
+    routes_in(source, &RouteSettings::default())
+}
+
+/// Makes the routes of a job or an Ingress.
+pub fn routes_in(source: RouteSource<'_>, settings: &RouteSettings) -> RouteSet {
+    let read = |allows_matchers| {
+        let reading = RouteReading {
+            settings,
+            allows_matchers,
+        };
+        reading.routes_of(source)
+    };
+    let mut set = read(true);
+    if set.http.iter().any(|route| route.matcher.is_some()) {
+        set.without_matchers = Some(read(false).http);
     }
-    set.limited()
+    set
+}
+
+/// One way to read routes.
+#[derive(Clone, Copy)]
+struct RouteReading<'a> {
+    settings: &'a RouteSettings,
+    /// Otherwise a rule that needs a matcher is unreadable, for the reason [`MATCHER_WITHHELD`].
+    allows_matchers: bool,
+}
+
+/// The reason in [`RouteSet::without_matchers`], which the plan replaces with the real one.
+const MATCHER_WITHHELD: &str = "its matchers may not be used";
+
+impl RouteReading<'_> {
+    fn routes_of(self, source: RouteSource<'_>) -> RouteSet {
+        let mut set = RouteSet::default();
+        match source {
+            RouteSource::Services(services) => {
+                let (lenders, bindings) = (BTreeMap::new(), BTreeMap::new());
+                let borrower = MiddlewareBorrower::new(&lenders, &bindings, false);
+                return self.routes_of(RouteSource::Borrowing(services, &borrower));
+            }
+            RouteSource::Borrowing(services, borrower) => {
+                services.iter().for_each(|service| x_ports::read(service, &mut set));
+                traefik::read(services, borrower, self, &mut set);
+                for service in services {
+                    x_ports::add_local_name(service, &mut set);
+                }
+            }
+            RouteSource::Ingress(ingress) => kubernetes::read(ingress, self, &mut set),
+        }
+        set.limited()
+    }
 }

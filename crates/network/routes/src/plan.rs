@@ -3,14 +3,21 @@
 //! Whoever asked first keeps a host, a path or a port. So each owner's [`RouteClaims`] remember since when it has asked for
 //! each of them, and everything else is derived.
 
+mod patterns;
 mod precedence;
+mod schemes;
+mod upgrade;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::route::{HttpRoute, PortRoute, PublishedPort, RouteAction, RouteHost, RoutePath, RouteSet};
+use crate::MATCHER_WITHHELD;
+use crate::matcher::RouteMatcher;
+use crate::middleware::Middleware;
+use crate::route::{HttpRoute, HttpsSource, PortRoute, PublishedPort, RouteAction, RouteHost, RoutePath, RouteSet};
+use crate::settings::RouteSettings;
 
 /// The job or the Ingress that asks for routes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -49,6 +56,9 @@ pub struct RouteClaims {
     pub since: BTreeMap<String, u64>,
     /// Those of its [`RouteSet::host_options`] that a user with host access has asked for.
     pub granted: BTreeSet<String>,
+    /// Its routers without entry points and without `tls` also get HTTPS. Each deploy sets it, so no upgrade orders certificates.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub https_by_default: bool,
 }
 
 fn host_claim(route: &HttpRoute) -> String {
@@ -64,14 +74,18 @@ fn path_claim(route: &HttpRoute) -> String {
     } else {
         ""
     };
-    format!("{}{exact}", route.path.text())
+    let conditions = route
+        .matcher
+        .as_ref()
+        .map(|matcher| serde_json::json!(matcher.conditions).to_string());
+    format!("{}{exact}{}", route.path.text(), conditions.unwrap_or_default())
 }
 
 impl RouteClaims {
     /// Follows a change of the owner's routes at the time `now`.
     pub fn follow(&mut self, routes: &RouteSet, now: u64) {
-        let of_routes =
-            (routes.http.iter()).flat_map(|route| [host_claim(route), host_claim(route) + &path_claim(route)]);
+        let all = routes.http.iter().chain(routes.without_matchers.iter().flatten());
+        let of_routes = all.flat_map(|route| [host_claim(route), host_claim(route) + &path_claim(route)]);
         let claims = of_routes.chain(routes.ports.iter().map(|port| port.published.to_string()));
         let former = std::mem::take(&mut self.since);
         for claim in claims {
@@ -105,6 +119,10 @@ pub struct RouteRules {
     pub is_local: bool,
     /// The ports that no service may publish, each with the end of a sentence that says why.
     pub reserved_ports: BTreeMap<PublishedPort, String>,
+    /// What its administrator has declared.
+    pub settings: RouteSettings,
+    /// Its upgrade is not finished.
+    pub is_upgrading: bool,
 }
 
 /// An HTTP route that the ingress serves. Its host is a complete name, or any.
@@ -137,7 +155,7 @@ pub struct RouteRefusal {
 /// The routes of a cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RoutePlan {
-    /// The HTTP routes, by host. Among the routes of a host, the longest matching path wins.
+    /// The HTTP routes, by host. Among those of a host that have no matcher, the longest matching path wins.
     pub http: Vec<PlannedRoute>,
     /// The ports, by number.
     pub ports: Vec<PlannedPort>,
@@ -150,6 +168,8 @@ struct RouteCandidate<'a> {
     claimant: RouteClaimant<'a>,
     route: &'a HttpRoute,
     host: String,
+    /// The reason why its owner's matchers may not be used.
+    withheld: Option<String>,
 }
 
 fn needs_host_access(option: &str) -> String {
@@ -163,16 +183,46 @@ pub fn plan_routes(claimants: &[RouteClaimant<'_>], rules: &RouteRules) -> Route
         for mistake in &claimant.routes.mistakes {
             plan.refuse(claimant.owner, mistake.clone());
         }
-        for route in &claimant.routes.http {
-            let Some(host) = route.host.complete(&rules.domain, rules.is_local) else {
-                continue;
-            };
-            let claimant = *claimant;
-            candidates.push(RouteCandidate { claimant, route, host });
+        let mut options = claimant
+            .routes
+            .http
+            .iter()
+            .flat_map(|route| &route.matcher)
+            .flat_map(RouteMatcher::host_options);
+        let ungranted = options.find(|option| !claimant.claims.granted.contains(option));
+        let ungranted = ungranted.map(|option| needs_host_access(&option));
+        let withheld = rules
+            .is_upgrading
+            .then(|| upgrade::NOT_FINISHED.to_owned())
+            .or(ungranted);
+        if let Some(reason) = withheld.clone().filter(|_| !rules.is_upgrading) {
+            plan.refuse(claimant.owner, reason);
+        }
+        let substitutes = claimant.routes.without_matchers.as_ref().filter(|_| withheld.is_some());
+        for route in substitutes.unwrap_or(&claimant.routes.http) {
+            candidates.extend(
+                route
+                    .host
+                    .complete(&rules.domain, rules.is_local)
+                    .map(|host| RouteCandidate {
+                        claimant: *claimant,
+                        route,
+                        host,
+                        withheld: substitutes.and(withheld.clone()),
+                    }),
+            );
         }
     }
     let owned = plan.assign_hosts(candidates);
-    plan.assign_paths(owned);
+    let mut hosts = plan.assign_paths(owned, rules);
+    patterns::spread(&mut hosts);
+    let tls_hosts = schemes::TlsHosts::of(claimants);
+    for mut routes in hosts.into_values() {
+        schemes::add_https(&mut routes, &tls_hosts);
+        precedence::settle(&mut routes);
+        routes.sort_by(|one, other| one.route.path.text().cmp(other.route.path.text()));
+        plan.http.append(&mut routes);
+    }
     plan.assign_ports(claimants, rules);
     plan
 }
@@ -184,6 +234,52 @@ impl RouteCandidate<'_> {
             matches!(self.route.host, RouteHost::Local(_)),
             self.claimant.claims.since(claim),
         )
+    }
+
+    /// Returns the reason why a middleware may not ask its server.
+    fn lacking_permission(&self, middleware: &Middleware, settings: &RouteSettings) -> Option<String> {
+        let RouteClaimant { owner, claims, .. } = self.claimant;
+        let option = middleware
+            .host_option()
+            .filter(|option| !claims.granted.contains(option))?;
+        let (OwnerKind::Ingress, Middleware::ForwardAuth { server, .. }) = (owner.kind, middleware) else {
+            return Some(needs_host_access(&option));
+        };
+        let service = server.kubernetes_service(&owner.namespace);
+        let is_own = service.is_some_and(|(namespace, _)| namespace == owner.namespace);
+        (!is_own && !settings.auth_servers.contains(&server.address())).then(|| {
+            format!(
+                "the {option} is outside its namespace; an administrator can allow that server with \
+                 `revoada ingress enable --auth-server {}`",
+                server.address()
+            )
+        })
+    }
+
+    /// Returns its route as the ingress may serve it.
+    fn planned(&self, rules: &RouteRules) -> PlannedRoute {
+        let mut route = self.route.clone();
+        let lacking = || (route.middlewares.iter()).find_map(|step| self.lacking_permission(step, &rules.settings));
+        let unfinished = || upgrade::obstacle(&route).filter(|_| rules.is_upgrading);
+        match (&route.action, &self.withheld) {
+            (RouteAction::BlockHost(reason), Some(withheld)) if reason.ends_with(MATCHER_WITHHELD) => {
+                route.action = RouteAction::BlockHost(withheld.clone());
+            }
+            (RouteAction::Block(_) | RouteAction::BlockHost(_), _) => {}
+            _ => {
+                if let Some(reason) = lacking().or_else(unfinished) {
+                    route.action = RouteAction::Block(reason);
+                }
+            }
+        }
+        if route.https_source == HttpsSource::Default && !self.claimant.claims.https_by_default {
+            route.https_source = HttpsSource::Written;
+        }
+        if route.host != RouteHost::Any {
+            route.host = RouteHost::Name(self.host.clone());
+        }
+        let owner = self.claimant.owner.clone();
+        PlannedRoute { owner, route }
     }
 }
 
@@ -199,7 +295,8 @@ impl RoutePlan {
         }
     }
 
-    /// Returns the routes whose namespace owns their host. A wildcard and the names that it matches count as one host.
+    /// Returns the routes whose namespace owns their host. A wildcard and the names that it matches count as one host. A pattern
+    /// owns none.
     fn assign_hosts<'a>(&mut self, mut candidates: Vec<RouteCandidate<'a>>) -> Vec<RouteCandidate<'a>> {
         candidates.sort_by_cached_key(|candidate| candidate.rank(&host_claim(candidate.route)));
         let mut owners: BTreeMap<String, &RouteOwner> = BTreeMap::new();
@@ -207,6 +304,9 @@ impl RoutePlan {
         let mut matched: BTreeMap<String, BTreeMap<&str, &RouteOwner>> = BTreeMap::new();
         candidates.retain(|candidate| {
             let (owner, host) = (candidate.claimant.owner, &candidate.host);
+            if candidate.route.host == RouteHost::Any && candidate.route.has_host_pattern() {
+                return true;
+            }
             let wildcard = host.split_once('.').map(|(_, parent)| format!("*.{parent}"));
             let direct = [Some(host), wildcard.as_ref()]
                 .into_iter()
@@ -227,15 +327,20 @@ impl RoutePlan {
         candidates
     }
 
-    fn assign_paths(&mut self, mut candidates: Vec<RouteCandidate<'_>>) {
+    /// Returns the routes of each host whose owner has asked for their paths first.
+    fn assign_paths(
+        &mut self,
+        mut candidates: Vec<RouteCandidate<'_>>,
+        rules: &RouteRules,
+    ) -> BTreeMap<String, Vec<PlannedRoute>> {
         candidates.sort_by_cached_key(|one| one.rank(&(host_claim(one.route) + &path_claim(one.route))));
         let mut owners: BTreeMap<(String, String), &RouteOwner> = BTreeMap::new();
         let mut hosts: BTreeMap<String, Vec<PlannedRoute>> = BTreeMap::new();
         for candidate in candidates {
-            let (RouteClaimant { owner, claims, .. }, mut route) = (candidate.claimant, candidate.route.clone());
-            if !matches!(route.action, RouteAction::BlockHost(_)) {
+            let (owner, route) = (candidate.claimant.owner, candidate.route);
+            if !matches!(route.action, RouteAction::BlockHost(_)) && !route.has_host_pattern() {
                 let first = *owners
-                    .entry((candidate.host.clone(), path_claim(&route)))
+                    .entry((candidate.host.clone(), path_claim(route)))
                     .or_insert(owner);
                 if first != owner {
                     let reason = format!("{}{} is a route of {first} already", candidate.host, route.path.text());
@@ -243,24 +348,10 @@ impl RoutePlan {
                     continue;
                 }
             }
-            let withheld = route.host_options().find(|option| !claims.granted.contains(option));
-            if let Some(option) = withheld.filter(|_| route.blocked().is_none()) {
-                route.action = RouteAction::Block(needs_host_access(&option));
-            }
-            if route.host != RouteHost::Any {
-                route.host = RouteHost::Name(candidate.host.clone());
-            }
-            let owner = owner.clone();
-            hosts
-                .entry(candidate.host)
-                .or_default()
-                .push(PlannedRoute { owner, route });
+            let planned = candidate.planned(rules);
+            hosts.entry(candidate.host).or_default().push(planned);
         }
-        for mut routes in hosts.into_values() {
-            precedence::settle(&mut routes);
-            routes.sort_by(|one, other| one.route.path.text().cmp(other.route.path.text()));
-            self.http.append(&mut routes);
-        }
+        hosts
     }
 
     fn assign_ports(&mut self, claimants: &[RouteClaimant<'_>], rules: &RouteRules) {

@@ -5,10 +5,12 @@ use std::fmt;
 use std::sync::Arc;
 
 use crate::ROUTES_MAX;
+use crate::matcher::{HostOrigin, RouteMatcher};
+use crate::middleware::Middleware;
 
 /// The first port that every user of a machine may listen on.
 const UNPRIVILEGED_PORT_MIN: u16 = 1_024;
-/// The most bytes of middlewares in all routes of one job, in which a middleware counts once for each route.
+/// The most bytes of middlewares and matchers in all routes of one job, in which a middleware counts once for each route.
 const MIDDLEWARE_BYTES_MAX: usize = 2 << 20;
 
 /// The routes of one job or Ingress.
@@ -22,6 +24,11 @@ pub struct RouteSet {
     pub mistakes: Vec<String>,
     /// Parts that lead to no route, each with its place.
     pub notes: Vec<String>,
+    /// The hosts that an Ingress lists under `tls`, each with its Secret.
+    pub tls_hosts: BTreeMap<String, Option<String>>,
+    /// The routes that stand in for all of these while their matchers may not be used; none if there is no matcher. In them,
+    /// each rule with one counts as unreadable.
+    pub without_matchers: Option<Vec<HttpRoute>>,
 }
 
 /// A route of HTTP requests.
@@ -35,10 +42,16 @@ pub struct HttpRoute {
     pub host: RouteHost,
     /// Its paths.
     pub path: RoutePath,
+    /// Its further conditions. All routes of a rule have one if any part of the rule needs one.
+    pub matcher: Option<RouteMatcher>,
     /// It serves requests without TLS. Otherwise those are redirected.
     pub http: bool,
     /// It serves requests over TLS.
     pub https: bool,
+    /// Whether the plan may give it HTTPS.
+    pub https_source: HttpsSource,
+    /// If it serves requests over TLS, its host gets a certificate for that.
+    pub orders_certificate: bool,
     /// Traefik's priority. Among routes without one, the longest path wins.
     pub priority: Option<i64>,
     /// The TLS Secret with its certificate.
@@ -47,6 +60,20 @@ pub struct HttpRoute {
     pub middlewares: Arc<[Middleware]>,
     /// What happens to its requests.
     pub action: RouteAction,
+}
+
+/// Where the HTTPS of a route comes from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum HttpsSource {
+    /// Its file has decided.
+    Written,
+    /// Its router has neither entry points nor `tls`. In a plan, it has HTTPS for that reason.
+    Default,
+    /// Its Ingress gives its host no TLS, but another one may.
+    OtherIngress {
+        /// It then also serves plain HTTP.
+        keeps_http: bool,
+    },
 }
 
 /// The host of a route.
@@ -118,59 +145,6 @@ pub enum BackendProtocol {
     H2c,
     /// HTTP over TLS.
     Https,
-}
-
-/// A step before the action of a route. Each behaves as Traefik's middleware of that name.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs, reason = "the fields are Traefik's options")]
-pub enum Middleware {
-    RedirectScheme {
-        https: bool,
-        port: Option<u16>,
-        permanent: bool,
-    },
-    RedirectRegex {
-        regex: String,
-        replacement: String,
-        permanent: bool,
-    },
-    /// An empty value removes its header.
-    Headers {
-        request: BTreeMap<String, String>,
-        response: BTreeMap<String, String>,
-    },
-    StripPrefix(Vec<String>),
-    AddPrefix(String),
-    BasicAuth {
-        users: Vec<String>,
-        realm: Option<String>,
-        remove_header: bool,
-        user_header: Option<String>,
-    },
-    ForwardAuth {
-        server: AuthServer,
-        request_headers: Vec<String>,
-        response_headers: Vec<String>,
-    },
-    /// Addresses, and ranges such as `10.0.0.0/8`.
-    AllowList(Vec<String>),
-}
-
-/// The server of a forward authentication.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct AuthServer {
-    /// Its URL, as it was written.
-    pub url: String,
-    /// The host of that, in lower case.
-    pub host: String,
-    /// Its port.
-    pub port: u16,
-    /// It has TLS.
-    pub https: bool,
-    /// Its certificate is not verified.
-    pub skips_verification: bool,
-    /// Another job or a file has defined it, whose author had any permission that it needs.
-    pub is_lent: bool,
 }
 
 /// A TCP or UDP port on every node.
@@ -258,58 +232,9 @@ impl RoutePath {
     }
 }
 
-impl AuthServer {
-    /// Returns true if its host can only be the name of a service. Such a name is never looked up in DNS.
-    pub fn is_service(&self) -> bool {
-        self.host != "localhost" && !self.host.contains(['.', ':'])
-    }
-
-    /// Describes it, if it needs host access.
-    fn host_option(&self) -> Option<String> {
-        (!self.is_service() && !self.is_lent).then(|| format!("forward authentication at {}:{}", self.host, self.port))
-    }
-}
-
-impl Middleware {
-    /// Returns true if it keeps some clients out.
-    pub const fn is_guard(&self) -> bool {
-        matches!(
-            self,
-            Self::BasicAuth { .. } | Self::ForwardAuth { .. } | Self::AllowList(_)
-        )
-    }
-
-    /// Describes it, if it needs host access.
-    pub(crate) fn host_option(&self) -> Option<String> {
-        match self {
-            Self::ForwardAuth { server, .. } => server.host_option(),
-            _ => None,
-        }
-    }
-
-    fn bytes(&self) -> usize {
-        fn sum<'a>(texts: impl IntoIterator<Item = &'a String>) -> usize {
-            texts.into_iter().map(|text| text.len() + 4).sum()
-        }
-        64 + match self {
-            Self::RedirectScheme { .. } => 0,
-            Self::RedirectRegex { regex, replacement, .. } => sum([regex, replacement]),
-            Self::Headers { request, response } => sum(request.iter().chain(response).flat_map(<[_; 2]>::from)),
-            Self::StripPrefix(texts) | Self::AllowList(texts) => sum(texts),
-            Self::AddPrefix(prefix) => prefix.len(),
-            Self::BasicAuth {
-                users,
-                realm,
-                user_header,
-                ..
-            } => sum(users.iter().chain(realm).chain(user_header)),
-            Self::ForwardAuth {
-                server,
-                request_headers,
-                response_headers,
-            } => server.url.len() + sum(request_headers.iter().chain(response_headers)),
-        }
-    }
+/// Returns the length of a rule with a host, and more for a longer path.
+pub(crate) fn rank_of(host: &RouteHost, path: &str) -> i64 {
+    ("Host(``)".len() + host.name().len() + path.len().saturating_sub(1)) as i64
 }
 
 impl HttpRoute {
@@ -320,13 +245,36 @@ impl HttpRoute {
             service: service.to_owned(),
             host,
             path: RoutePath::all(),
+            matcher: None,
             http: true,
             https: false,
+            https_source: HttpsSource::Written,
+            orders_certificate: true,
             priority: None,
             tls_secret: None,
             middlewares: Arc::new([]),
             action,
         }
+    }
+
+    /// Returns its priority. A route without one ranks like a rule with its host and its path.
+    pub fn rank(&self) -> i64 {
+        self.priority.unwrap_or_else(|| rank_of(&self.host, self.path.text()))
+    }
+
+    /// Returns true if its hosts follow from `HostRegexp` or from a negation.
+    pub(crate) fn has_host_pattern(&self) -> bool {
+        (self.matcher.as_ref()).is_some_and(|matcher| matcher.host != HostOrigin::Rule)
+    }
+
+    /// Returns true if it asks the same of a request as another route of its host.
+    pub fn is_twin_of(&self, other: &Self) -> bool {
+        self.path == other.path && self.matcher == other.matcher
+    }
+
+    /// Returns true if it matches every request that another route of its host matches.
+    pub(crate) fn covers(&self, other: &Self) -> bool {
+        self.path.covers(&other.path) && (self.matcher.is_none() || self.matcher == other.matcher)
     }
 
     /// Returns the reason why it answers 503.
@@ -344,7 +292,8 @@ impl HttpRoute {
 
     /// Describes its parts that need host access.
     pub(crate) fn host_options(&self) -> impl Iterator<Item = String> {
-        self.middlewares.iter().filter_map(Middleware::host_option)
+        let of_matcher = self.matcher.iter().flat_map(RouteMatcher::host_options);
+        (self.middlewares.iter().filter_map(Middleware::host_option)).chain(of_matcher)
     }
 }
 
@@ -356,7 +305,8 @@ impl PortRoute {
 }
 
 impl RouteSet {
-    /// Describes the parts that need the permission for host access: ports below 1024, and servers outside the namespace.
+    /// Describes the parts that need the permission for host access: ports below 1024, servers outside the namespace, and
+    /// patterns of hosts.
     pub fn host_options(&self) -> BTreeSet<String> {
         let of_routes = self.http.iter().flat_map(HttpRoute::host_options);
         of_routes
@@ -386,18 +336,20 @@ impl RouteSet {
 
     /// Returns true if it protects a path of a service on this host, and a newer set does not.
     pub fn protects_more_than(&self, newer: &Self, host: &RouteHost, service: &str) -> bool {
+        let is_on_host = |route: &&HttpRoute| route.host == *host || route.has_host_pattern();
         let own = || {
             self.http
                 .iter()
-                .filter(|route| route.host == *host && route.service == service)
+                .filter(is_on_host)
+                .filter(|route| route.service == service)
         };
-        let is_served = |path: &RoutePath| own().any(|route| route.path == *path && route.blocked().is_none());
-        let is_kept = |path: &RoutePath| {
-            let mut routes = newer.http.iter();
-            routes.any(|route| route.host == *host && route.is_guarded() && route.path.covers(path))
+        let is_served = |old: &HttpRoute| own().any(|route| route.is_twin_of(old) && route.blocked().is_none());
+        let is_kept = |old: &HttpRoute| {
+            let mut routes = newer.http.iter().filter(is_on_host);
+            routes.any(|route| route.is_guarded() && route.covers(old))
         };
         let mut guarded = own().filter(|route| route.is_guarded());
-        guarded.any(|route| !is_kept(&route.path) && (route.blocked().is_none() || !is_served(&route.path)))
+        guarded.any(|route| !is_kept(route) && (route.blocked().is_none() || !is_served(route)))
     }
 
     /// Returns true if it asks for nothing, and has nothing to report.
@@ -413,10 +365,14 @@ impl RouteSet {
     /// Drops all routes if they exceed a limit, because any subset might lack the one that protects the others.
     pub(crate) fn limited(self) -> Self {
         let middlewares = self.http.iter().flat_map(|route| route.middlewares.iter());
+        let matchers = self.http.iter().flat_map(|route| &route.matcher);
+        let bytes = middlewares
+            .map(Middleware::bytes)
+            .chain(matchers.map(RouteMatcher::bytes));
         let mistake = if self.is_full() {
             format!("there are more than {ROUTES_MAX} routes and ports; split them among several jobs")
-        } else if middlewares.map(Middleware::bytes).sum::<usize>() > MIDDLEWARE_BYTES_MAX {
-            format!("the middlewares of all routes have more than {MIDDLEWARE_BYTES_MAX} bytes")
+        } else if bytes.sum::<usize>() > MIDDLEWARE_BYTES_MAX {
+            format!("the middlewares and matchers of all routes have more than {MIDDLEWARE_BYTES_MAX} bytes")
         } else {
             return self;
         };

@@ -1,3 +1,6 @@
+mod https;
+mod matchers;
+
 use serde_json::{Value, json};
 
 use super::*;
@@ -39,12 +42,17 @@ fn plan(sets: &[(&str, RouteSet)], rules: &RouteRules) -> RoutePlan {
         let (namespace, name) = name.split_once('/').unwrap();
         let mut claims = RouteClaims::default();
         claims.follow(routes, now);
-        if name == "admin" {
+        claims.https_by_default = name == "new";
+        if name == "admin" || name == "new" {
             claims.granted = routes.host_options();
         }
         let owner = RouteOwner {
             namespace: namespace.to_owned(),
-            kind: OwnerKind::Job,
+            kind: if name.starts_with("ing") {
+                OwnerKind::Ingress
+            } else {
+                OwnerKind::Job
+            },
             name: name.to_owned(),
         };
         (owner, routes, claims)
@@ -178,10 +186,13 @@ fn anything_unknown_blocks_its_route_in_both_schemes_and_is_named() {
         (&["routers.b.middlewares=auth@file"][..], "auth@file"),
         (&["routers.b.middlewares=missing"], "missing"),
         (
-            &["routers.b.middlewares=m", "middlewares.m.ratelimit.average=1"],
-            "ratelimit",
+            &["routers.b.middlewares=m", "middlewares.m.ratelimit.redis.db=1"],
+            "redis",
         ),
-        (&["routers.b.middlewares=m", "middlewares.m.compress=true"], "compress"),
+        (
+            &["routers.b.middlewares=m", "middlewares.m.digestauth.users=a"],
+            "digestauth",
+        ),
         (
             &["routers.b.middlewares=m", "middlewares.m.chain.middlewares=m"],
             "contains itself",
@@ -228,9 +239,10 @@ fn anything_unknown_blocks_its_route_in_both_schemes_and_is_named() {
 #[test]
 fn an_unreadable_rule_blocks_its_whole_host_in_every_job() {
     for rule in [
-        "Host(`a.test`) && Header(`X`, `y`)",
-        "Host(`a.test`) && !PathPrefix(`/open`)",
-        "Host(`a.test`) && PathPrefix(`/{id:[0-9]+}`)",
+        "Host(`a.test`) && ClientIP(`10.0.0.0/8`)",
+        "Host(`a.test`) && PathRegexp(`(`)",
+        "Host(`a.test`) && PathRegexp(`/café`)",
+        "Host(`a.test`) && PathPrefix(`/*`)",
         "Host('a.test')",
         "HostRegexp(`^a\\.test$`)",
         "Host(`a.test`",
@@ -252,7 +264,7 @@ fn an_unreadable_rule_blocks_its_whole_host_in_every_job() {
         ];
         assert_eq!(describe(&plan(&sets, &RouteRules::default())), expected, "{rule}");
     }
-    let hostless = routes(&["a.test:80", "routers.r.rule=PathRegexp(`/admin`)"]);
+    let hostless = routes(&["a.test:80", "routers.r.rule=Query(`admin`)"]);
     assert_eq!(served(hostless), ["both a.test/ 503", "both a.test/ 503"]);
 }
 

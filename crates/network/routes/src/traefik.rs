@@ -4,49 +4,44 @@
 //! service of its job.
 
 pub(crate) mod file;
+mod headers;
 mod middlewares;
 mod options;
 mod rule;
 pub(crate) mod shared;
+mod template;
+mod traffic;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use self::options::{LabelOptions, Unusable, boolean};
+pub(crate) use self::options::boolean;
+use self::options::{LabelOptions, Unusable};
 use self::rule::RuleError;
 use self::shared::{JobMiddlewares, MiddlewareBorrower};
+use crate::middleware::Middleware;
 use crate::route::{
-    BackendPort, BackendProtocol, HttpRoute, Middleware, RouteAction, RouteBackend, RouteHost, RoutePath, RouteSet,
+    BackendPort, BackendProtocol, HttpRoute, HttpsSource, RouteAction, RouteBackend, RouteHost, RoutePath, RouteSet,
 };
-use crate::{RoutedService, is_traefik_label};
+use crate::{MATCHER_WITHHELD, RouteReading, RoutedService, is_traefik_label};
 
-/// Labels that only tell Traefik how to find a container.
-const HARMLESS_LABELS: [&str; 9] = [
+/// Labels that only tell Traefik how to find a container, or what to call it.
+const HARMLESS_LABELS: [&str; 13] = [
     "enable",
+    "backend",
+    "port",
+    "docker.allownonrunning",
     "docker.network",
     "docker.lbswarm",
     "swarm.network",
     "swarm.lbswarm",
     "constraint-label",
+    "constraint-label-stack",
     "tags",
     "nomad.canary",
     "consulcatalog.canary",
 ];
 /// The providers that read labels. A name may end in one of them, as in `auth@docker`.
 const LABEL_PROVIDERS: [&str; 4] = ["@docker", "@swarm", "@nomad", "@consulcatalog"];
-/// The customary names of the entry points for the ports 80 and 443.
-const HTTP_ENTRY_POINTS: [&str; 2] = ["web", "http"];
-const HTTPS_ENTRY_POINTS: [&str; 3] = ["websecure", "web-secure", "https"];
-
-/// Returns the schemes of a list of entry points, as `(http, https)`; or else the name of one that is not known.
-pub(crate) fn schemes_of<'a>(names: impl IntoIterator<Item = &'a str>) -> Result<(bool, bool), &'a str> {
-    let is_among = |known: &[&str], name: &str| known.iter().any(|known| known.eq_ignore_ascii_case(name));
-    names.into_iter().try_fold((false, false), |(http, https), name| {
-        match (is_among(&HTTP_ENTRY_POINTS, name), is_among(&HTTPS_ENTRY_POINTS, name)) {
-            (false, false) => Err(name),
-            (plain, secure) => Ok((http || plain, https || secure)),
-        }
-    })
-}
 
 /// The labels of one service, sorted by their subjects.
 struct ServiceLabels<'a> {
@@ -178,6 +173,7 @@ struct RouterReader<'a> {
     own: &'a ServiceLabels<'a>,
     all: &'a [ServiceLabels<'a>],
     middlewares: &'a JobMiddlewares<'a>,
+    reading: RouteReading<'a>,
 }
 
 impl RouterReader<'_> {
@@ -185,12 +181,15 @@ impl RouterReader<'_> {
     fn complete(&self, route: &mut HttpRoute, options: &mut LabelOptions) -> Result<(), Unusable> {
         (route.http, route.https) = (true, true);
         let entry_points = options.list("entrypoints");
-        let (http, https) = schemes_of(entry_points.iter().map(String::as_str)).map_err(|name| {
-            Unusable(format!(
-                "the entry point {name:.100} is not known: the ingress has web and websecure"
-            ))
-        })?;
+        let schemes = self
+            .reading
+            .settings
+            .schemes_of(entry_points.iter().map(String::as_str));
+        let (http, https) = schemes.map_err(Unusable)?;
         let has_tls_options = options.values.keys().any(|key| key.starts_with("tls."));
+        if entry_points.is_empty() && !has_tls_options && !options.values.contains_key("tls") {
+            route.https_source = HttpsSource::Default;
+        }
         let has_tls = options.flag("tls")? || has_tls_options;
         (route.http, route.https) = (!has_tls && (http || !https), has_tls || https);
         // The cluster chooses the CA, and orders a certificate for each host.
@@ -251,10 +250,16 @@ impl RouterReader<'_> {
             route.action = RouteAction::Block(reason);
         }
         let reason = match parsed {
+            Ok(alternatives)
+                if !self.reading.allows_matchers && alternatives.iter().any(|one| one.matcher.is_some()) =>
+            {
+                MATCHER_WITHHELD.to_owned()
+            }
             Ok(alternatives) => {
                 return set.http.extend(alternatives.into_iter().map(|alternative| HttpRoute {
                     host: alternative.host.map_or(RouteHost::Any, RouteHost::Name),
                     path: alternative.path.unwrap_or_else(RoutePath::all),
+                    matcher: alternative.matcher,
                     ..route.clone()
                 }));
             }
@@ -277,7 +282,12 @@ impl RouterReader<'_> {
 }
 
 /// Adds the routes of all routers. The set has the routes of `x-ports` already.
-pub(crate) fn read(services: &[RoutedService], borrower: &MiddlewareBorrower<'_>, set: &mut RouteSet) {
+pub(crate) fn read(
+    services: &[RoutedService],
+    borrower: &MiddlewareBorrower<'_>,
+    reading: RouteReading<'_>,
+    set: &mut RouteSet,
+) {
     let all: Vec<_> = services
         .iter()
         .filter_map(|service| ServiceLabels::read(service, set))
@@ -286,7 +296,13 @@ pub(crate) fn read(services: &[RoutedService], borrower: &MiddlewareBorrower<'_>
     for own in all {
         for (name, options) in &own.routers {
             if !set.is_full() {
-                RouterReader { own, all, middlewares }.read(name, options.clone(), set);
+                let reader = RouterReader {
+                    own,
+                    all,
+                    middlewares,
+                    reading,
+                };
+                reader.read(name, options.clone(), set);
             }
         }
     }
@@ -295,13 +311,17 @@ pub(crate) fn read(services: &[RoutedService], borrower: &MiddlewareBorrower<'_>
 }
 
 /// Copies each route without a host to the hosts of its job, where Traefik would match it too. A rule that is unreadable and
-/// may match any host blocks only the hosts of its own service.
+/// may match any host blocks only the hosts of its own service. The plan spreads patterns of hosts, because it knows all hosts.
 fn spread_hostless_routes(set: &mut RouteSet) {
     let (hostless, named): (Vec<_>, Vec<_>) = set.http.drain(..).partition(|route| route.host == RouteHost::Any);
     set.http.clone_from(&named);
     for route in hostless {
         if set.is_full() {
             return;
+        }
+        if route.has_host_pattern() {
+            set.http.push(route);
+            continue;
         }
         let is_unreadable = matches!(route.action, RouteAction::BlockHost(_));
         let affected = named

@@ -2,6 +2,7 @@
 
 use crate::RoutedService;
 use crate::host::{InvalidHost, parse_host};
+use crate::matcher::{HostFilter, HostOrigin};
 use crate::route::{
     BackendPort, BackendProtocol, HttpRoute, PortRoute, PublishedPort, RouteAction, RouteBackend, RouteHost, RouteSet,
 };
@@ -156,14 +157,22 @@ pub(crate) fn add_local_name(service: &RoutedService, set: &mut RouteSet) {
         return;
     };
     let original = RouteHost::Name(first);
-    let copies = set
-        .http
-        .iter()
-        .filter(|route| route.host == original)
-        .map(|route| HttpRoute {
+    let copy = |route: &HttpRoute| {
+        let mut matcher = route.matcher.clone();
+        if let Some((copied, written)) = matcher.as_mut().zip(route.matcher.as_ref()) {
+            copied.conditions = HostFilter::new(written).remaining_on(original.name())?;
+            if route.has_host_pattern() && route.service != service.name {
+                copied.host = HostOrigin::PatternElsewhere;
+            }
+        }
+        Some(HttpRoute {
             host: RouteHost::Local(service.default_host.clone()),
+            matcher,
             ..route.clone()
-        });
-    let copies: Vec<_> = copies.collect();
+        })
+    };
+    let matches =
+        |route: &&HttpRoute| route.host == original || route.host == RouteHost::Any && route.has_host_pattern();
+    let copies: Vec<_> = set.http.iter().filter(matches).filter_map(copy).collect();
     set.http.extend(copies);
 }

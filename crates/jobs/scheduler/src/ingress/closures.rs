@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use revoada_routes::{HttpRoute, OwnerKind, PlannedRoute, RouteOwner, RoutePlan, RouteSet};
+use revoada_routes::{HostOrigin, HttpRoute, OwnerKind, PlannedRoute, RouteOwner, RoutePlan, RouteSet};
 
 use crate::{IngressCommand, JobDocument, JobVersion, NamespacedName, WorkRefused, WorkState};
 
@@ -33,7 +33,7 @@ fn is_open(planned: &PlannedRoute) -> bool {
 }
 
 fn is_same(one: &PlannedRoute, other: &PlannedRoute) -> bool {
-    (&one.owner, &one.route.place, &one.route.path) == (&other.owner, &other.route.place, &other.route.path)
+    (&one.owner, &one.route.place) == (&other.owner, &other.route.place) && one.route.is_twin_of(&other.route)
 }
 
 /// The routes of one host around a change.
@@ -46,7 +46,9 @@ struct HostChange<'a> {
 impl HostChange<'_> {
     fn was_closed(&self, closed: &PlannedRoute) -> bool {
         let mut former = self.before.iter().filter(|old| !is_open(old));
-        former.any(|old| old.owner == closed.owner && old.route.path == closed.route.path)
+        let is_as_wide =
+            |old: &HttpRoute| old.is_twin_of(&closed.route) || old.matcher.is_none() && old.path == closed.route.path;
+        former.any(|old| old.owner == closed.owner && is_as_wide(&old.route))
     }
 
     /// Returns true if a closed route now gets requests that an open one has served.
@@ -83,7 +85,9 @@ impl WorkState {
         checks: RouteChecks,
     ) -> Vec<String> {
         let mut asked = self.memory.routes.values().flat_map(|routes| &routes.http);
-        if checks == RouteChecks::None || !asked.any(|route| route.blocked().is_some()) {
+        // The plan closes further routes: for the upgrade, and for the server of an Ingress's authentication.
+        let plan_may_close = self.is_upgrading() || changed.is_some_and(|(owner, _)| owner.kind == OwnerKind::Ingress);
+        if checks == RouteChecks::None || !(plan_may_close || asked.any(|route| route.blocked().is_some())) {
             return Vec::new();
         }
         let (former_plan, plan) = (before.route_plan(), self.route_plan());
@@ -103,7 +107,17 @@ impl WorkState {
                 after: &after,
                 state: self,
             };
-            for closed in after.iter().filter(|one| !excused.contains(&one.owner)) {
+            // A pattern of hosts is judged once, and not again for each host that it comes to match.
+            let is_copy = |route: &HttpRoute| {
+                route
+                    .matcher
+                    .as_ref()
+                    .is_some_and(|it| it.host == HostOrigin::PatternElsewhere)
+            };
+            for closed in after
+                .iter()
+                .filter(|one| !excused.contains(&one.owner) && !is_copy(&one.route))
+            {
                 let Some(reason) = closed.route.blocked() else { continue };
                 if (change.was_closed(closed) || was_stopped_closed(closed)) && !change.takes_requests(closed) {
                     continue;

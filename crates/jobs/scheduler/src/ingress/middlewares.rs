@@ -6,7 +6,7 @@ use std::sync::Arc;
 use revoada_core::text::enumerated;
 use revoada_routes::{
     BorrowedMiddlewares, MiddlewareBorrower, MiddlewareLender, MiddlewareLenders, MiddlewareSet, MiddlewareSource,
-    OwnerKind, RouteOwner, RouteSet, RouteSource, labels_of_file, routes_of,
+    OwnerKind, RouteOwner, RouteSet, RouteSource, labels_of_file, routes_in,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -139,7 +139,10 @@ impl WorkState {
         may_bind: bool,
     ) -> (RouteSet, BorrowedMiddlewares) {
         let borrower = MiddlewareBorrower::new(self.lenders_in(&job.namespace), bindings, may_bind);
-        let routes = routes_of(RouteSource::Borrowing(&services_of(job), &borrower));
+        let routes = routes_in(
+            RouteSource::Borrowing(&services_of(job), &borrower),
+            self.route_settings(),
+        );
         (routes, borrower.finish())
     }
 

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use revoada_core::go_syntax::SECOND_NS;
-use revoada_routes::{OwnerKind, RouteClaims, RouteOwner};
+use revoada_routes::{OwnerKind, RouteClaims, RouteOwner, RouteSettings};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -32,6 +32,9 @@ pub struct IngressRecord {
     pub domain: String,
     /// All nodes are on one machine, and listen on its loopback address.
     pub is_local: bool,
+    /// What an administrator has declared about all routes.
+    #[serde(skip_serializing_if = "RouteSettings::is_empty")]
+    pub routing: RouteSettings,
     /// The settings that the scheduler does not act on, such as those of certificates.
     pub options: Value,
 }
@@ -66,6 +69,9 @@ pub struct AppliedIngress {
     pub revision: u64,
     /// Its annotations and its `spec`, in the form of the resource.
     pub document: Arc<Value>,
+    /// Its author has host access. Its record has the grants instead.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_host_access: bool,
 }
 
 /// What a Compose service asks of the ingress. Nomad does not have this block.

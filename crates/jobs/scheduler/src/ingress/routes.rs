@@ -7,7 +7,7 @@ use std::sync::Arc;
 use revoada_core::host_port::HostAndPort;
 use revoada_routes::{
     BorrowedMiddlewares, MiddlewareSource, OwnerKind, PublishedPort, RouteClaimant, RouteOwner, RoutePlan, RouteRules,
-    RouteSet, RouteSource, parse_host, plan_routes, routes_of,
+    RouteSet, RouteSettings, RouteSource, parse_host, plan_routes, routes_in,
 };
 
 use super::closures::RouteChecks;
@@ -98,6 +98,11 @@ impl WorkState {
         self.get::<IngressRecord>(&()).filter(|settings| settings.is_enabled)
     }
 
+    pub(super) fn route_settings(&self) -> &RouteSettings {
+        static NONE: RouteSettings = RouteSettings::NONE;
+        self.get::<IngressRecord>(&()).map_or(&NONE, |record| &record.routing)
+    }
+
     /// Returns true if the ingress is enabled.
     pub fn has_ingress(&self) -> bool {
         self.ingress().is_some()
@@ -148,6 +153,8 @@ impl WorkState {
         let mut rules = RouteRules {
             domain: settings.domain.clone(),
             is_local: settings.is_local,
+            settings: settings.routing.clone(),
+            is_upgrading: self.is_upgrading(),
             ..RouteRules::default()
         };
         let mut reserve = |port, reason: &str| drop(rules.reserved_ports.insert(port, reason.to_owned()));
@@ -238,7 +245,7 @@ impl WorkState {
 
     fn derived_routes(&self, record: &RouteRecord) -> (RouteSet, BorrowedMiddlewares) {
         if let Some(ingress) = &record.ingress {
-            let routes = routes_of(RouteSource::Ingress(&ingress.document));
+            let routes = routes_in(RouteSource::Ingress(&ingress.document), self.route_settings());
             return (routes, BorrowedMiddlewares::default());
         }
         let version = self.newest_version(&NamespacedName::new(&record.owner.namespace, &record.owner.name));
@@ -308,6 +315,7 @@ impl WorkState {
         let key = job.key();
         let mut record = self.route_record(route_owner(OwnerKind::Job, &key));
         record.bindings = self.bindings_at_deploy(job, record.bindings);
+        record.claims.https_by_default = !self.is_upgrading();
         // Earlier grants stay for a rollback, unless somebody without the permission has had a hand in the job.
         let (earlier, options) = (std::mem::take(&mut record.claims.granted), host_options(job));
         if has_host_access {
@@ -461,10 +469,15 @@ impl WorkState {
         for job in self.all::<JobRecord>().map(|job| job.key.clone()).collect::<Vec<_>>() {
             self.follow_routes(&job);
         }
+        // The entry points may have changed.
+        let ingresses = self.all::<RouteRecord>().filter(|record| record.ingress.is_some());
+        for record in ingresses.cloned().collect::<Vec<_>>() {
+            self.remember_routes(&record);
+        }
         Ok(())
     }
 
-    fn put_ingress(&mut self, key: &NamespacedName, ingress: AppliedIngress) -> Result<(), WorkRefused> {
+    fn put_ingress(&mut self, key: &NamespacedName, mut ingress: AppliedIngress) -> Result<(), WorkRefused> {
         let owner = route_owner(OwnerKind::Ingress, key);
         let mut record = self.route_record(owner.clone());
         if record
@@ -473,6 +486,17 @@ impl WorkState {
             .is_some_and(|known| known.revision > ingress.revision)
         {
             return Ok(());
+        }
+        // Without the permission, a user can keep a server that somebody else has named, but change nothing about it.
+        if std::mem::take(&mut ingress.has_host_access) {
+            let routes = routes_in(RouteSource::Ingress(&ingress.document), self.route_settings());
+            record.claims.granted = routes.host_options();
+        } else if record
+            .ingress
+            .as_ref()
+            .is_none_or(|known| known.document != ingress.document)
+        {
+            record.claims.granted.clear();
         }
         record.ingress = Some(ingress);
         self.write_routes(record);

@@ -117,6 +117,25 @@ fn ignored_labels_make_no_route_and_refuse_nothing() {
 }
 
 #[test]
+fn an_ingress_needs_host_access_for_an_outside_authentication() {
+    let backend = json!({"service": {"name": "web", "port": {"number": 80}}});
+    let annotations = json!({"nginx.ingress.kubernetes.io/auth-url": "https://sso.test/verify"});
+    let document = json!({"metadata": {"annotations": annotations}, "spec": {"defaultBackend": backend}});
+    for has_host_access in [false, true] {
+        let ingress = AppliedIngress {
+            document: document.clone().into(),
+            has_host_access,
+            ..AppliedIngress::default()
+        };
+        let tried = cluster()
+            .state
+            .clone()
+            .try_ingress(&key("a"), ingress, RouteChecks::All, 1);
+        assert_eq!(tried.is_ok(), has_host_access);
+    }
+}
+
+#[test]
 fn an_ingress_with_an_unknown_annotation_is_refused_unless_it_is_a_rollback() {
     let backend = json!({"service": {"name": "missing", "port": {"number": 80}}});
     let rule = json!({"host": "a.test", "http": {"paths": [{"path": "/", "pathType": "Prefix", "backend": backend}]}});

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use revoada_routes::{
-    BackendPort, OwnerKind, RouteAction, RouteBackend, RouteClaimant, RouteClaims, RouteOwner, RoutePlan, RouteRules,
-    RouteSet, RouteSource, plan_routes, routes_of,
+    AuthServer, BackendPort, Middleware, OwnerKind, RouteAction, RouteBackend, RouteClaimant, RouteClaims, RouteOwner,
+    RoutePlan, RouteRules, RouteSet, RouteSettings, RouteSource, plan_routes, routes_in,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -25,7 +25,10 @@ pub(crate) struct ServedIngress {
     /// Its annotations and its spec, without its class.
     document: Value,
     claims: RouteClaims,
-    /// Its backends, by [`backend_key`].
+    /// The settings with which its document is read.
+    #[serde(default, skip_serializing_if = "RouteSettings::is_empty")]
+    settings: RouteSettings,
+    /// Its backends, by [`backend_key`] or [`auth_key`].
     backends: BTreeMap<String, ServiceBackend>,
     /// The routes of the document.
     #[serde(skip)]
@@ -36,7 +39,7 @@ impl ServedIngress {
     /// Reads its JSON.
     pub fn parse(stored: &[u8]) -> Result<Self, serde_json::Error> {
         let mut ingress: Self = serde_json::from_slice(stored)?;
-        ingress.routes = Arc::new(routes_of(RouteSource::Ingress(&ingress.document)));
+        ingress.routes = Arc::new(routes_in(RouteSource::Ingress(&ingress.document), &ingress.settings));
         Ok(ingress)
     }
 }
@@ -47,6 +50,10 @@ fn backend_key(backend: &RouteBackend) -> String {
         BackendPort::Name(name) => format!("{}:{name}", backend.service),
         BackendPort::Only => backend.service.clone(),
     }
+}
+
+fn auth_key(server: &AuthServer) -> String {
+    format!("auth {}:{}", server.host, server.port)
 }
 
 fn owner_of(ingress: &Value) -> RouteOwner {
@@ -79,7 +86,12 @@ impl KubernetesRoutes {
     /// Returns them after a change of the objects. No route leads to one of the `reserved_ports` of a machine.
     ///
     /// A new host or path ranks after all that are known, whatever the age of its Ingress.
-    pub fn following(&self, objects: &KubernetesObjects, reserved_ports: &BTreeSet<u16>) -> Self {
+    pub fn following(
+        &self,
+        objects: &KubernetesObjects,
+        reserved_ports: &BTreeSet<u16>,
+        settings: &RouteSettings,
+    ) -> Self {
         let (classes, finder) = (IngressClasses::of(objects), BackendFinder::new(objects, reserved_ports));
         let ranks = self.0.values().flat_map(|known| known.claims.since.values());
         let first_rank = ranks.max().map_or(0, |last| last + 1);
@@ -89,25 +101,35 @@ impl KubernetesRoutes {
             let (owner, document) = (owner_of(ingress), document_of(ingress));
             let known = self.0.get(&owner);
             let mut claims = known.map(|known| known.claims.clone()).unwrap_or_default();
-            let routes = match known.filter(|known| known.document == document) {
+            let routes = match known.filter(|known| known.document == document && known.settings == *settings) {
                 Some(known) => known.routes.clone(),
-                None => Arc::new(routes_of(RouteSource::Ingress(&document))),
+                None => Arc::new(routes_in(RouteSource::Ingress(&document), settings)),
             };
             claims.follow(&routes, rank);
             let targets = routes.http.iter().filter_map(|route| match &route.action {
-                RouteAction::Forward(target) => Some((backend_key(target), target)),
+                RouteAction::Forward(to) => Some((backend_key(to), (&*owner.namespace, &*to.service, to.port.clone()))),
                 _ => None,
             });
-            let targets: BTreeMap<_, _> = targets.collect();
+            // The plan decides whether it may ask them.
+            let steps = routes.http.iter().flat_map(|route| route.middlewares.iter());
+            let auth_servers = steps.filter_map(|step| {
+                let Middleware::ForwardAuth { server, .. } = step else {
+                    return None;
+                };
+                let (namespace, name) = server.kubernetes_service(&owner.namespace)?;
+                Some((auth_key(server), (namespace, name, BackendPort::Number(server.port))))
+            });
+            let targets: BTreeMap<_, _> = targets.chain(auth_servers).collect();
             let pods_max = INGRESS_PODS_MAX / targets.len().max(1);
             let backends = targets
                 .into_iter()
-                .map(|(key, to)| (key, finder.find(&owner.namespace, &to.service, &to.port, pods_max)));
+                .map(|(key, (namespace, name, port))| (key, finder.find(namespace, name, &port, pods_max)));
             let next = ServedIngress {
                 backends: backends.collect(),
                 owner: owner.clone(),
                 document,
                 claims,
+                settings: settings.clone(),
                 routes,
             };
             let same = known.filter(|known| ***known == next).cloned();
@@ -117,14 +139,13 @@ impl KubernetesRoutes {
     }
 
     /// Decides between their routes; none if there is no such Ingress.
-    pub fn plan(&self) -> Option<RoutePlan> {
+    pub fn plan(&self, rules: &RouteRules) -> Option<RoutePlan> {
         let claimants = self.0.values().map(|ingress| RouteClaimant {
             owner: &ingress.owner,
             routes: &ingress.routes,
             claims: &ingress.claims,
         });
-        // An Ingress has only complete names, and no ports.
-        (!self.0.is_empty()).then(|| plan_routes(&claimants.collect::<Vec<_>>(), &RouteRules::default()))
+        (!self.0.is_empty()).then(|| plan_routes(&claimants.collect::<Vec<_>>(), rules))
     }
 
     /// Returns the parts of them that lead to no route.
@@ -142,5 +163,16 @@ impl KubernetesRoutes {
     ) -> Option<ServiceEndpoints> {
         let backend = self.0.get(owner)?.backends.get(&backend_key(target))?;
         Some(backend.endpoints(&target.service, down))
+    }
+
+    /// The same for the Service of a forward authentication.
+    pub fn auth_endpoints(
+        &self,
+        owner: &RouteOwner,
+        server: &AuthServer,
+        down: &BTreeSet<&str>,
+    ) -> Option<ServiceEndpoints> {
+        let backend = self.0.get(owner)?.backends.get(&auth_key(server))?;
+        Some(backend.endpoints(&server.host, down))
     }
 }

@@ -135,7 +135,11 @@ impl TrafficBench {
     }
 
     fn view(&mut self) -> IngressView {
-        self.routes = self.routes.following(&self.objects, &[7_100].into());
+        self.routes = self.routes.following(
+            &self.objects,
+            &[7_100].into(),
+            &revoada_routes::RouteSettings::default(),
+        );
         IngressView::of(&self.state, &self.routes, Some(&IngressSettings::initial(false)))
     }
 

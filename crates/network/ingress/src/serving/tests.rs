@@ -97,6 +97,8 @@ fn table(http: SocketAddr, replica: Option<(&str, SocketAddr)>) -> Option<ProxyT
         host: None,
         path: PathMatch::Prefix("/".into()),
         priority: 0,
+        matcher: None,
+        rank: None,
         http: PlainHttp::Serve,
         https: false,
         action: RouteAction::Forward {

@@ -176,3 +176,45 @@ fn a_tag_leads_to_a_port_of_the_machine_only_if_its_task_owns_that() {
         assert_eq!(bench.addresses(), Vec::from_iter(expected), "{driver} {port}");
     }
 }
+
+#[test]
+fn a_table_has_nothing_new_until_the_upgrade_is_finished() {
+    let (mut bench, mut group) = (ViewBench::new(), web("a", ""));
+    let labels = [
+        ("routers.a.rule", "Host(`a.test`)"),
+        ("routers.a.middlewares", "zip"),
+        ("middlewares.zip.compress", "true"),
+        ("routers.b.rule", "Host(`b.test`) && Method(`GET`)"),
+    ];
+    let labels = labels.map(|(key, value)| (format!("traefik.http.{key}"), value));
+    group["Ingress"] = json!({"Labels": BTreeMap::from(labels)});
+    bench.run(true, &group);
+    let words = ["compress", "matcher", "rank", "redirect_if_certified"];
+    let written = |bench: &ViewBench| words.map(|word| json!(bench.view().table).to_string().contains(word));
+    assert_eq!(written(&bench), [true; 4]);
+    assert_eq!(Vec::from_iter(bench.view().hosts.into_keys()), ["a.test", "b.test"]);
+    bench.0.set_feature_level(revoada_core::FeatureLevel::OLDEST_SERVED);
+    assert_eq!(written(&bench), [false; 4]);
+    assert!(bench.problem().contains("upgrade finish"));
+}
+
+#[test]
+fn a_declared_entry_point_opens_the_routes_of_jobs_that_run() {
+    let (mut bench, mut group) = (ViewBench::new(), web("a", ""));
+    let mut settings = IngressSettings::initial(false);
+    let configure = |bench: &mut ViewBench, record| bench.send(WorkCommand::Ingress(IngressCommand::Configure(record)));
+    configure(&mut bench, IngressRecord::default());
+    group["Ingress"] = json!({"Labels": {
+        "traefik.http.routers.r.rule": "Host(`a.test`)", "traefik.http.routers.r.entrypoints": "public",
+    }});
+    bench.run(true, &group);
+    bench.report(true, &[80]);
+    configure(&mut bench, settings.to_record(false));
+    assert!(bench.problem().contains("--entry-point public=https"));
+    let declared = ("public".to_owned(), revoada_routes::WebScheme::Https);
+    settings.routing.entry_points.extend([declared]);
+    let record = settings.to_record(false);
+    assert_eq!(IngressSettings::of(&record).unwrap(), settings);
+    configure(&mut bench, record);
+    assert_eq!((bench.problem(), bench.addresses().len()), (String::new(), 1));
+}

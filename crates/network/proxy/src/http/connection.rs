@@ -11,7 +11,7 @@ use hyper::Request;
 use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
 use hyper::service::Service;
-use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::rt::TokioIo;
 use revoada_net::byte_stream::ByteStream;
 use revoada_net::listener::ConnectionPlace;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufWriter};
@@ -20,6 +20,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::client::{ClientStream, HttpClient};
 use super::request;
+use super::streams::StreamExecutor;
 use crate::activity::{Verdict, Watchdog};
 use crate::ip_range::any_contains;
 use crate::limits::{BUFFER_BYTES_MAX, HEAD_BYTES_MAX, STREAMS_MAX};
@@ -32,8 +33,10 @@ use crate::upstream::exchange::Caller;
 const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2";
 /// The most bytes in a record of TLS.
 const RECORD_BYTES: usize = 16 << 10;
-/// Time for which a client can read the last response before its connection is closed.
+/// Time for which a silent client can read the last response before its connection is closed.
 const LINGER_TIME: Duration = Duration::from_secs(2);
+/// The same for one that goes on sending. Many clients read nothing until their upload has ended.
+const LINGER_TIME_MAX: Duration = Duration::from_secs(30);
 const SLOW_HEAD_RESPONSE: &[u8] = b"HTTP/1.1 408 Request Timeout\r\nConnection: close\r\nContent-Length: 0\r\n\r\n";
 
 /// Serves a connection until it ends.
@@ -119,6 +122,7 @@ impl Service<Request<Incoming>> for ClientService {
 async fn serve_http1(client: Arc<HttpClient>, stream: TokioIo<ClientStream>) {
     let mut builder = http1::Builder::new();
     builder
+        .preserve_header_case(true)
         .title_case_headers(true)
         .header_read_timeout(None)
         .max_header_size(HEAD_BYTES_MAX)
@@ -137,15 +141,20 @@ async fn serve_http1(client: Arc<HttpClient>, stream: TokioIo<ClientStream>) {
     };
     // Closing a socket with unread bytes resets it, and the client may then lose the response.
     let linger = async {
-        stream.write_all(last_words).await?;
-        drop(stream.shutdown().await);
-        tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
+        timeout(LINGER_TIME, stream.write_all(last_words)).await??;
+        drop(timeout(LINGER_TIME, stream.shutdown()).await?);
+        let mut unread = vec![0; RECORD_BYTES];
+        while timeout(LINGER_TIME, stream.read(&mut unread)).await?? > 0 {}
+        io::Result::Ok(())
     };
-    drop(timeout(LINGER_TIME, linger).await);
+    let has_upload = last_words.is_empty() && client.activity.has_cut_upload();
+    drop(timeout(if has_upload { LINGER_TIME_MAX } else { LINGER_TIME }, linger).await);
 }
 
 async fn serve_http2(client: Arc<HttpClient>, stream: TokioIo<ClientStream>) {
-    let mut builder = http2::Builder::new(TokioExecutor::new());
+    let mut builder = http2::Builder::new(StreamExecutor {
+        pause: client.state.limits.pause,
+    });
     builder
         .max_concurrent_streams(STREAMS_MAX)
         .max_header_list_size(HEAD_BYTES_MAX as u32)
@@ -171,7 +180,7 @@ async fn watch<C: Future<Output = hyper::Result<()>>>(
     is_http2: bool,
 ) -> Ending {
     let (mut watchdog, mut check) = (Watchdog::default(), pin!(sleep(Watchdog::INTERVAL)));
-    let (mut offers_place, mut is_finishing) = (true, false);
+    let (mut offers_place, mut is_paused, mut is_finishing) = (true, false, false);
     loop {
         let should_finish = tokio::select! {
             biased;
@@ -183,10 +192,14 @@ async fn watch<C: Future<Output = hyper::Result<()>>>(
             () = &mut check => {
                 check.as_mut().reset(Instant::now() + Watchdog::INTERVAL);
                 let verdict = watchdog.check(&client.activity, &client.state.limits);
-                offers_place = verdict == Verdict::Idle;
+                // Each stream of HTTP/2 ends by itself.
+                let verdict = if is_http2 && verdict == Verdict::SlowReader { Verdict::Paused } else { verdict };
+                let was_paused = std::mem::replace(&mut is_paused, verdict == Verdict::Paused);
+                offers_place = verdict == Verdict::Idle || is_paused;
                 match verdict {
+                    Verdict::Busy if was_paused => client.keep_place(),
                     Verdict::Busy => {}
-                    Verdict::Idle => client.offer_place(),
+                    Verdict::Idle | Verdict::Paused => client.offer_place(),
                     Verdict::SlowHead => return Ending::SlowHead,
                     Verdict::Unused if !is_finishing => {}
                     Verdict::Unused | Verdict::SlowReader => return Ending::Broken,
@@ -195,7 +208,7 @@ async fn watch<C: Future<Output = hyper::Result<()>>>(
                 verdict == Verdict::Unused || is_http2 && client.state.is_closing.load(Relaxed)
             }
             () = client.place_is_needed(), if offers_place => {
-                if client.activity.is_idle() {
+                if is_paused || client.activity.is_idle() {
                     return Ending::Broken;
                 }
                 offers_place = false;

@@ -77,8 +77,11 @@ impl RequestHead {
         let takes_trailers = has_item(headers, &header::TE, "trailers");
         // This comes first, so that a client's `Connection` cannot name the headers that are added below.
         remove_hop_by_hop(headers);
-        // hyper answers it when the body is first read.
-        headers.remove(header::EXPECT);
+        // hyper answers it when the body is first read, which waits for the replica.
+        let is_expecting = |expected: HeaderValue| expected.as_bytes().eq_ignore_ascii_case(b"100-continue");
+        if headers.remove(header::EXPECT).is_some_and(is_expecting) && version != Version::HTTP_10 {
+            headers.insert(header::EXPECT, HeaderValue::from_static("100-continue"));
+        }
         if version == Version::HTTP_2 {
             join_lines(headers, &header::COOKIE, "; ");
         }

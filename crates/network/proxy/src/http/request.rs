@@ -12,11 +12,13 @@ use super::head::{Malformed, RequestHead, check_length};
 use super::tunnel;
 use crate::activity::RunningRequest;
 use crate::body::RequestBody;
-use crate::middleware::StepContext;
-use crate::middleware::redirect::RequestOrigin;
+use crate::conditions::RequestFacts;
+use crate::middleware::redirect::{self, RequestOrigin};
+use crate::middleware::{StepContext, StepNotes};
 use crate::path::lenient_reading;
 use crate::reply::{self, Reply};
-use crate::routing::{Route, Routing};
+use crate::routing::Routing;
+use crate::routing::choice::RouteChoice;
 use crate::state::ProxyState;
 use crate::table::HEALTH_PATH;
 use crate::upstream::exchange::ExchangeError;
@@ -30,17 +32,18 @@ pub fn answer(client: Arc<HttpClient>, request: Request<Incoming>) -> impl Futur
     let length = check_length(&request, &client);
     let running = client.activity.begin_request();
     client.keep_place();
-    let mut request = request.map(|body| RequestBody::new(body, client.state.limits.stall, &running));
+    let version = request.version();
+    let mut request = request.map(|body| RequestBody::new(body, version, client.state.limits.stall, &running));
     async move {
-        let (routing, version) = (client.state.routing(), request.version());
+        let routing = client.state.routing();
         let head = length.and_then(|()| RequestHead::prepare(&mut request, &client, &routing.trusted_proxies));
         let mut reply = match head {
             Err(reason) => unrouted(&routing, reply::bad_request(reason)),
             Ok(head) => match own_answer(&client.state, &routing, request.uri().path()) {
                 Some(reply) => reply,
-                None => match find_route(&routing, &head, client.is_tls, request.uri().path()) {
-                    Ok(Some(route)) if request.method() != Method::CONNECT => {
-                        follow(route, &client, &head, request, &running).await
+                None => match find_route(&routing, &head, client.is_tls, &request) {
+                    Ok(Some(choice)) if request.method() != Method::CONNECT => {
+                        follow(choice, &client, &head, request, &running).await
                     }
                     Ok(_) => unrouted(&routing, not_found()),
                     Err(reason) => unrouted(&routing, reply::bad_request(reason)),
@@ -89,28 +92,37 @@ fn find_route<'a>(
     routing: &'a Routing,
     head: &RequestHead,
     is_tls: bool,
-    path: &str,
-) -> Result<Option<&'a Route>, Malformed> {
-    let host = head.host_name();
+    request: &Request<RequestBody>,
+) -> Result<Option<RouteChoice<'a>>, Malformed> {
+    let (host, path) = (head.host_name(), request.uri().path());
     let secure = head.is_https.then(|| routing.https.host(&host));
     // Both count behind a trusted proxy that has ended the client's TLS.
     let plain = (!is_tls).then(|| routing.http.host(&host));
-    let find = |path: &str| secure.into_iter().chain(plain).find_map(|paths| paths.find(path));
-    let route = find(path);
+    let find = |path: &str| {
+        let facts = RequestFacts {
+            host: &host,
+            path,
+            method: request.method(),
+            headers: request.headers(),
+        };
+        secure.into_iter().chain(plain).find_map(|routes| routes.choose(&facts))
+    };
+    let choice = find(path);
     let other_reading = lenient_reading(path).map_err(|_| "the path contains `..`, or is malformed")?;
-    if other_reading.is_some_and(|other| find(&other).map(Arc::as_ptr) != route.map(Arc::as_ptr)) {
+    if other_reading.is_some_and(|other| find(&other) != choice) {
         return Err("the path belongs to another route once it is decoded");
     }
-    Ok(route.map(Arc::as_ref))
+    Ok(choice)
 }
 
 async fn follow(
-    route: &Route,
+    choice: RouteChoice<'_>,
     client: &Arc<HttpClient>,
     head: &RequestHead,
     mut request: Request<RequestBody>,
     running: &RunningRequest,
 ) -> Reply {
+    let route = choice.route;
     route.counters.count_request();
     let context = StepContext {
         caller: &client.caller,
@@ -121,13 +133,16 @@ async fn follow(
         },
         client: head.client,
     };
-    let (mut passed, mut early) = (0, None);
-    for step in &route.steps {
-        early = step.run(&mut request, &context).await;
+    let is_redirected = |_: &u16| !head.is_https && client.state.certificates.has(&head.host_name());
+    let mut early = (route.certified_port.filter(is_redirected))
+        .map(|port| redirect::to(&context.origin.url_at(true, port, &request), request.method(), true));
+    let (mut passed, mut notes) = (0, StepNotes::default());
+    for step in choice.further_guards.iter().copied().chain(&route.steps) {
         if early.is_some() {
             break;
         }
-        passed += 1;
+        early = step.run(&mut request, &context, &mut notes).await;
+        passed += usize::from(early.is_none());
     }
     let mut reply = match (early, &route.service) {
         (Some(reply), _) => reply,
@@ -151,8 +166,11 @@ async fn follow(
             }
         }
     };
-    for step in route.steps[..passed].iter().rev() {
-        step.finish(&mut reply);
+    for step in route.steps[..passed.saturating_sub(choice.further_guards.len())]
+        .iter()
+        .rev()
+    {
+        step.finish(&mut reply, &notes);
     }
     route.counters.count_response(reply.status());
     reply

@@ -36,6 +36,8 @@ pub fn open(
         body.endpoint().abort.clone().run_until_cancelled(copy).await;
     });
     let mut reply = reply::text(StatusCode::SWITCHING_PROTOCOLS, "");
+    // The extensions have the spelling of the names.
+    *reply.extensions_mut() = head.extensions;
     *reply.headers_mut() = head.headers;
     reply
 }

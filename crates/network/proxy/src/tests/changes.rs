@@ -152,7 +152,7 @@ async fn deploys_and_a_handover_of_the_ports_fail_no_request() {
                 client.write_all(request.as_bytes()).await.unwrap();
                 let response = read_until(&mut client, &format!("body: {body}.")).await;
                 answered.fetch_add(1, SeqCst);
-                if response.contains("Connection: close\r\n") {
+                if response.to_lowercase().contains("connection: close\r\n") {
                     client = TcpStream::connect(address).await.unwrap();
                 }
             }

@@ -103,8 +103,8 @@ async fn forward_authentication_decides_and_names_the_user() {
     let (mut proxy, web) = proxy_with(vec![Middleware::ForwardAuth(ForwardAuth {
         url: "http://auth:9091/verify?a".into(),
         backend: backend(&[&server.await]),
-        request_headers: Vec::new(),
         response_headers: vec!["Remote-User".into(), "Remote-Groups".into()],
+        ..ForwardAuth::default()
     })])
     .await;
     proxy

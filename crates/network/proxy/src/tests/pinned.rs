@@ -83,6 +83,78 @@ fn full_table() -> ProxyTable {
     }
 }
 
+/// Returns a table with everything that 0.8.0 does not know.
+fn table_with_matchers() -> ProxyTable {
+    use revoada_routes::{self as routes, RequestTest as Test};
+    let text = || "a".to_owned();
+    let tests = [
+        Test::Host,
+        Test::HostRegex,
+        Test::Path,
+        Test::PathPrefix,
+        Test::PathRegex,
+        Test::Method,
+    ];
+    let of_headers = [
+        Test::Header {
+            name: text(),
+            value: text(),
+        },
+        Test::HeaderRegex {
+            name: text(),
+            regex: text(),
+        },
+    ];
+    let tests = tests.into_iter().map(|test| test(text())).chain(of_headers);
+    let conditions: Vec<_> = tests
+        .map(|test| routes::RouteCondition { test, negated: true })
+        .collect();
+    let limit = |source| Middleware::RateLimit {
+        name: text(),
+        limit: routes::RateLimit {
+            interval_ns: 1,
+            burst: 2,
+            source,
+        },
+    };
+    let auth = |dialect| {
+        Middleware::ForwardAuth(ForwardAuth {
+            dialect,
+            ..ForwardAuth::default()
+        })
+    };
+    let middlewares = vec![
+        Middleware::ReplacePath(text()),
+        Middleware::ReplacePathRegex {
+            regex: text(),
+            replacement: text(),
+        },
+        Middleware::Cors(routes::Cors::default()),
+        Middleware::Compress(routes::Compression::default()),
+        Middleware::BodyLimits(routes::BodyLimits::default()),
+        limit(routes::RateSource::Client),
+        limit(routes::RateSource::Host),
+        limit(routes::RateSource::Header(text())),
+        auth(routes::AuthDialect::TraefikKeepingLocation),
+        auth(routes::AuthDialect::Nginx { sign_in: Some(text()) }),
+    ];
+    let routes = [
+        (routes::HostOrigin::Rule, conditions, middlewares),
+        (routes::HostOrigin::Pattern, Vec::new(), Vec::new()),
+        (routes::HostOrigin::PatternElsewhere, Vec::new(), Vec::new()),
+    ];
+    let routes = routes.map(|(host, conditions, middlewares)| HttpRoute {
+        matcher: Some(routes::RouteMatcher { conditions, host }),
+        rank: Some(7),
+        http: PlainHttp::RedirectIfCertified,
+        ..route("a.test", "/", middlewares, Backend::default())
+    });
+    ProxyTable {
+        routes: routes.into(),
+        ..ProxyTable::default()
+    }
+}
+
 #[test]
 fn the_control_protocol_is_pinned() {
     let port = ListenAddress::Tcp("[::]:80".parse().unwrap());
@@ -144,6 +216,12 @@ fn the_control_protocol_is_pinned() {
                 |json| serde_json::from_slice(json),
             );
         }
+        file.case(
+            "set table with matchers",
+            &ControlRequest::SetTable(Arc::new(table_with_matchers())),
+            |value| serde_json::to_vec(value).unwrap(),
+            |json| serde_json::from_slice(json),
+        );
     });
 }
 
@@ -151,7 +229,7 @@ fn the_control_protocol_is_pinned() {
 fn a_table_with_an_unknown_setting_is_refused() {
     let json = serde_json::to_string(&full_table()).unwrap();
     for (known, unknown) in [
-        ("\"allow_list\"", "\"rate_limit\""),
+        ("\"allow_list\"", "\"deny_list\""),
         ("\"priority\"", "\"client_ca\":1,\"priority\""),
     ] {
         assert!(

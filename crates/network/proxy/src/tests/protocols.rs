@@ -23,7 +23,7 @@ use super::rig::*;
 use crate::control::ControlRequest;
 use crate::table::*;
 
-fn certificate(name: &str) -> HostCertificate {
+pub fn certificate(name: &str) -> HostCertificate {
     let made = rcgen::generate_simple_self_signed([name.to_owned()]).unwrap();
     HostCertificate {
         chain: made.cert.pem(),
@@ -31,7 +31,7 @@ fn certificate(name: &str) -> HostCertificate {
     }
 }
 
-async fn set_certificate(proxy: &mut TestProxy, host: &str, certificate: &HostCertificate) {
+pub async fn set_certificate(proxy: &mut TestProxy, host: &str, certificate: &HostCertificate) {
     let certificates = ProxyCertificates {
         hosts: [(host.to_owned(), certificate.clone())].into(),
         challenges: [("token".to_owned(), "token.thumbprint".to_owned())].into(),
@@ -102,7 +102,7 @@ async fn a_certificate_is_chosen_by_name_and_replaced_without_closing_connection
     }
 }
 
-struct ChannelBody(mpsc::UnboundedReceiver<Frame<Bytes>>);
+pub struct ChannelBody(pub mpsc::UnboundedReceiver<Frame<Bytes>>);
 
 impl Body for ChannelBody {
     type Data = Bytes;

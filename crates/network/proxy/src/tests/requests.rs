@@ -117,7 +117,7 @@ async fn bodies_arrive_with_every_framing() {
             .ends_with(&format!("body: {large}."))
     );
     let head = proxy.send("HEAD http://a.test HTTP/1.0\r\n\r\n");
-    assert!(expect(head, 200, &["Content-Length: "]).await.ends_with("\r\n\r\n"));
+    assert!(expect(head, 200, &["content-length: "]).await.ends_with("\r\n\r\n"));
 }
 
 #[tokio::test]

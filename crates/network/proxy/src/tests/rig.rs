@@ -46,6 +46,8 @@ pub struct TestProxy {
 pub const PATIENT: TimeLimits = TimeLimits {
     head: PATIENCE,
     stall: PATIENCE,
+    pause: PATIENCE,
+    continue_wait: PATIENCE,
     replica_wait: PATIENCE,
     refused_wait: PATIENCE,
 };
@@ -206,6 +208,8 @@ pub fn route(host: &str, prefix: &str, middlewares: Vec<Middleware>, backend: Ba
         host: Some(host.to_owned()),
         path: PathMatch::Prefix(prefix.to_owned()),
         priority: 0,
+        matcher: None,
+        rank: None,
         http: PlainHttp::Serve,
         https: true,
         action: RouteAction::Forward { middlewares, backend },

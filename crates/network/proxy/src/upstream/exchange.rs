@@ -16,7 +16,7 @@ use hyper::body::{Body, Frame, Incoming, SizeHint};
 use hyper::client::conn::http2;
 use hyper::header::{self, HeaderValue};
 use hyper::http::uri::{Authority, Scheme};
-use hyper::{Method, Request, Response, Uri, Version};
+use hyper::{Method, Request, Response, StatusCode, Uri, Version};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use revoada_net::tls::{ClientTls, ServerTrust, TlsRules};
 use rustls::ClientConfig;
@@ -54,6 +54,8 @@ pub enum ExchangeError {
     StalledBody,
     /// The client's body is malformed or incomplete.
     BrokenBody,
+    /// The client's body is longer than its route allows.
+    LargeBody,
 }
 
 /// The body of a replica's response. Dropping it ends the use of the replica.
@@ -105,7 +107,7 @@ impl Caller {
                 },
             };
             let copy = may_repeat.then(|| copy_head(&request));
-            transport.prepare(&mut request, &lease.key.protocol);
+            transport.prepare(&mut request, &lease.key.protocol, &self.limits);
             let (result, connection) = match link {
                 Link::Http1(mut connection) => (connection.send(request).await, Some(connection)),
                 Link::Http2(mut sender) => (sender.try_send_request(request).await, None),
@@ -204,7 +206,20 @@ impl Transport {
     }
 
     /// Gives a request the form of its version of HTTP.
-    fn prepare(self, request: &mut Request<RequestBody>, protocol: &BackendProtocol) {
+    fn prepare(self, request: &mut Request<RequestBody>, protocol: &BackendProtocol, limits: &TimeLimits) {
+        if request.headers().contains_key(header::EXPECT) {
+            // hyper reports no interim response of HTTP/2.
+            if self.is_http2 || request.body().is_end_stream() {
+                request.headers_mut().remove(header::EXPECT);
+            } else {
+                let invitation = request.body_mut().await_invitation(limits.continue_wait);
+                hyper::ext::on_informational(request, move |response| {
+                    if response.status() == StatusCode::CONTINUE {
+                        invitation.cancel();
+                    }
+                });
+            }
+        }
         if self.is_http2 {
             return prepare_http2(request, protocol);
         }
@@ -242,7 +257,7 @@ fn prepare_http2(request: &mut Request<RequestBody>, protocol: &BackendProtocol)
 }
 
 /// Returns true for gRPC, and false for gRPC-Web, which works over HTTP/1.1.
-fn is_grpc(request: &Request<RequestBody>) -> bool {
+pub fn is_grpc(request: &Request<RequestBody>) -> bool {
     let subtype = || {
         let content_type = request.headers().get(header::CONTENT_TYPE)?;
         content_type.as_bytes().strip_prefix(b"application/grpc")
@@ -257,14 +272,25 @@ pub fn copy_head(request: &Request<RequestBody>) -> Request<RequestBody> {
     *copy.uri_mut() = request.uri().clone();
     *copy.version_mut() = request.version();
     *copy.headers_mut() = request.headers().clone();
+    // hyper keeps the spelling of the names there.
+    *copy.extensions_mut() = request.extensions().clone();
     copy
 }
 
 fn cause_of(error: &hyper::Error) -> ExchangeError {
-    match error.source().and_then(|source| source.downcast_ref()) {
-        Some(RequestBodyError::Stalled) => ExchangeError::StalledBody,
-        Some(RequestBodyError::Broken(_)) => ExchangeError::BrokenBody,
-        None => ExchangeError::NoResponse,
+    let of_body = error
+        .source()
+        .and_then(|source| source.downcast_ref::<RequestBodyError>());
+    of_body.map_or(ExchangeError::NoResponse, ExchangeError::from)
+}
+
+impl From<&RequestBodyError> for ExchangeError {
+    fn from(error: &RequestBodyError) -> Self {
+        match error {
+            RequestBodyError::Stalled => Self::StalledBody,
+            RequestBodyError::Broken(_) => Self::BrokenBody,
+            RequestBodyError::TooLarge => Self::LargeBody,
+        }
     }
 }
 

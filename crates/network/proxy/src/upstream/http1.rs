@@ -16,7 +16,7 @@ use tokio::task::coop::unconstrained;
 
 use super::stream::ReplicaStream;
 use crate::body::RequestBody;
-use crate::limits::BUFFER_BYTES_MAX;
+use crate::limits::{BUFFER_BYTES_MAX, RESPONSE_HEADERS_MAX};
 
 /// A connection, which makes progress only while one of its methods is polled.
 pub struct Http1Connection {
@@ -35,11 +35,17 @@ pub struct SwitchedStream {
 
 impl Http1Connection {
     /// Starts HTTP on a stream. Requests without a body are cheaper to write from one buffer.
-    pub async fn start(stream: ReplicaStream, has_bodies: bool) -> hyper::Result<Box<Self>> {
+    pub async fn start(mut stream: ReplicaStream, has_bodies: bool) -> hyper::Result<Box<Self>> {
         let mut builder = Builder::new();
-        // Some servers know only the usual spelling of a header.
-        builder.title_case_headers(true).max_buf_size(BUFFER_BYTES_MAX);
+        // Some programs know only one spelling of a header: the sender's, or else the usual one.
+        builder.preserve_header_case(true).title_case_headers(true);
+        // A proxy has to repair these (RFC 9112, sections 5.1 and 5.2). The client gets a head that hyper has written anew.
+        builder
+            .allow_spaces_after_header_name_in_responses(true)
+            .allow_obsolete_multiline_headers_in_responses(true);
+        builder.max_headers(RESPONSE_HEADERS_MAX).max_buf_size(BUFFER_BYTES_MAX);
         builder.writev(has_bodies);
+        stream.prefers_reading = true;
         let (sender, connection) = builder.handshake(TokioIo::new(stream)).await?;
         Ok(Box::new(Self {
             sender,
@@ -88,8 +94,10 @@ impl Http1Connection {
             self.ended.take().map_or(Poll::Pending, Poll::Ready)
         });
         let parts = parts.await;
+        let mut stream = parts.io.into_inner();
+        stream.prefers_reading = false;
         SwitchedStream {
-            stream: parts.io.into_inner(),
+            stream,
             received: parts.read_buf,
         }
     }

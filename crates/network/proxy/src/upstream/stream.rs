@@ -12,6 +12,9 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 pub struct ReplicaStream {
     stream: Box<dyn ByteStream>,
     aborted: Pin<Box<WaitForCancellationFutureOwned>>,
+    /// A write to a connection that the replica has closed waits instead of failing. A server that refuses an upload closes
+    /// without reading it, and its response can still be read. Without one, the read fails.
+    pub prefers_reading: bool,
 }
 
 impl ReplicaStream {
@@ -20,6 +23,7 @@ impl ReplicaStream {
             stream,
             // A token of its own, so that connections do not contend for one lock.
             aborted: Box::pin(abort.child_token().cancelled_owned()),
+            prefers_reading: false,
         }
     }
 
@@ -28,6 +32,14 @@ impl ReplicaStream {
             return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
         }
         polled
+    }
+
+    fn written<T>(&mut self, context: &mut Context<'_>, polled: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
+        use io::ErrorKind::{BrokenPipe, ConnectionReset};
+        let is_closed =
+            matches!(&polled, Poll::Ready(Err(error)) if matches!(error.kind(), BrokenPipe | ConnectionReset));
+        let waits = is_closed && self.prefers_reading;
+        self.unless_aborted(context, if waits { Poll::Pending } else { polled })
     }
 }
 
@@ -45,7 +57,7 @@ impl AsyncRead for ReplicaStream {
 impl AsyncWrite for ReplicaStream {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let polled = Pin::new(&mut self.stream).poll_write(context, bytes);
-        self.unless_aborted(context, polled)
+        self.written(context, polled)
     }
 
     fn poll_write_vectored(
@@ -54,7 +66,7 @@ impl AsyncWrite for ReplicaStream {
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let polled = Pin::new(&mut self.stream).poll_write_vectored(context, parts);
-        self.unless_aborted(context, polled)
+        self.written(context, polled)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -63,7 +75,7 @@ impl AsyncWrite for ReplicaStream {
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let polled = Pin::new(&mut self.stream).poll_flush(context);
-        self.unless_aborted(context, polled)
+        self.written(context, polled)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {

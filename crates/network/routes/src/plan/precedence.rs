@@ -1,28 +1,35 @@
 //! The choice among the routes of one host.
 //!
 //! Afterwards the longest matching path wins, so the ingress needs no priorities. Where two routes could take a request, the
-//! one that protects its service does.
+//! one that protects its service does. Routes with a matcher stay as they are, because only a request can decide about them.
 
 use super::PlannedRoute;
-use crate::route::{HttpRoute, Middleware, RouteAction};
+use crate::middleware::Middleware;
+use crate::route::{HttpRoute, RouteAction};
 
 /// Returns true if `winner` takes all requests of `loser` in the schemes that both have.
 fn beats(winner: &HttpRoute, loser: &HttpRoute, is_earlier: bool) -> bool {
     let strength = |route: &HttpRoute| (route.blocked().is_some(), route.is_guarded());
     let is_higher = |one: &HttpRoute, other: &HttpRoute| one.priority.zip(other.priority).is_some_and(|(a, b)| a > b);
-    if winner.path != loser.path {
+    if winner.matcher.is_some() || loser.matcher.is_some() {
+        return false;
+    } else if winner.path != loser.path {
         return is_higher(winner, loser) && strength(winner) >= strength(loser) && winner.path.covers(&loser.path);
     }
     (strength(winner), winner.priority, is_earlier) > (strength(loser), loser.priority, false)
 }
 
-fn redirects_to_https(route: &HttpRoute) -> bool {
+pub(super) fn redirects_to_https(route: &HttpRoute) -> bool {
     (route.middlewares.iter()).any(|step| matches!(step, Middleware::RedirectScheme { https: true, .. }))
 }
 
 /// Settles the routes of one host.
 pub(super) fn settle(routes: &mut Vec<PlannedRoute>) {
     let has_https = routes.iter().any(|planned| planned.route.https);
+    let orders_certificate = (routes.iter()).any(|planned| planned.route.https && !planned.route.has_host_pattern());
+    for planned in routes.iter_mut() {
+        planned.route.orders_certificate = orders_certificate;
+    }
     let is_unreadable = |planned: &PlannedRoute| matches!(planned.route.action, RouteAction::BlockHost(_));
     if routes.iter().any(is_unreadable) {
         for planned in routes {
@@ -41,7 +48,7 @@ pub(super) fn settle(routes: &mut Vec<PlannedRoute>) {
                 routes
                     .iter()
                     .map(|other| &other.route)
-                    .filter(|other| other.path == route.path)
+                    .filter(|other| other.is_twin_of(route))
             };
             let https = route.https || (has_https && !twins().any(|twin| twin.https));
             let is_redirected = twins().any(|twin| twin.http && redirects_to_https(twin));

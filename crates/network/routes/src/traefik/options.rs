@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use crate::pattern::compile_regex;
+
 /// The reason why a route answers 503.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Unusable(pub String);
@@ -15,7 +17,7 @@ pub(super) struct LabelOptions {
 }
 
 /// Reads a boolean as Go does.
-pub(super) fn boolean(text: &str) -> Option<bool> {
+pub(crate) fn boolean(text: &str) -> Option<bool> {
     match &*text.trim().to_ascii_lowercase() {
         "true" | "t" | "1" => Some(true),
         "false" | "f" | "0" => Some(false),
@@ -58,6 +60,20 @@ impl LabelOptions {
 
     pub fn flag(&mut self, key: &str) -> Result<bool, Unusable> {
         Ok(self.parsed(key, "true or false", boolean)? == Some(true))
+    }
+
+    /// Reads a number. Returns none for one that is not positive, which stands for a default in Traefik.
+    pub fn number(&mut self, key: &str) -> Result<Option<u64>, Unusable> {
+        let number: Option<i64> = self.parsed(key, "a number", |text| text.parse().ok())?;
+        Ok(number.filter(|number| *number > 0).map(i64::unsigned_abs))
+    }
+
+    pub fn regex(&mut self, key: &str) -> Result<String, Unusable> {
+        let regex = self.required(key)?;
+        match compile_regex(&regex) {
+            Some(_) => Ok(regex),
+            None => Err(self.wrong(key, "is not a regular expression of moderate size")),
+        }
     }
 
     pub fn port(&mut self, key: &str) -> Result<Option<u16>, Unusable> {

@@ -12,7 +12,8 @@ use super::middlewares::{self, MiddlewareDefinition};
 use super::options::Unusable;
 use super::{ServiceLabels, own_name};
 use crate::RoutedService;
-use crate::route::{Middleware, RouteSet};
+use crate::middleware::Middleware;
+use crate::route::RouteSet;
 
 /// The most middlewares of one router, with those in its chains.
 const MIDDLEWARES_MAX: usize = 32;

@@ -34,6 +34,9 @@ services:
       replicas: 2
       labels:
         traefik.http.routers.open.rule: Host(`a.test`)
+        traefik.http.routers.open.entrypoints: web
+        traefik.http.routers.both.rule: Host(`b.test`) && !Method(`DELETE`)
+        traefik.http.routers.admin.entrypoints: web
         traefik.http.routers.admin.rule: Host(`a.test`) && PathPrefix(`/admin`)
         traefik.http.routers.admin.middlewares: auth@file
 "#;
@@ -141,6 +144,11 @@ async fn a_trial_cluster_serves_https_labels_and_ports_until_the_ingress_is_disa
     succeeds(machine.run("revoada apply -f compose.yaml -f dynamic.yml"));
     let get = |path: &str| format!("curl -sS -w 'status %{{http_code}}' -H 'Host: a.test' http://127.0.0.1:8080{path}");
     machine.prints(&get("/"), "hello\nstatus 200").await;
+    let resolved = "--resolve b.test:8080:127.0.0.1 --resolve b.test:8443:127.0.0.1";
+    let follow = format!("curl -sSL --cacert ca.pem {resolved} -w 'at %{{url_effective}}' http://b.test:8080/");
+    machine.prints(&follow, "hello\nat https://b.test:8443/").await;
+    succeeds(machine.run("revoada ingress enable --no-redirect-http --yes"));
+    machine.prints(&follow, "hello\nat http://b.test:8080/").await;
     machine.prints(&get("/admin/users"), "status 403").await;
     refuses("revoada delete -f dynamic.yml", "routes of \"shop\" would answer 503");
     succeeds(machine.run("revoada delete -f dynamic.yml --close-routes"));

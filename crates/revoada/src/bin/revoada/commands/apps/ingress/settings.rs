@@ -3,6 +3,7 @@
 use clap::Args;
 use revoada_core::text::enumerated;
 use revoada_ingress::{IngressPreview, IngressSettings, IngressStatus, IpRange, RouteStatus};
+use revoada_routes::{RouteSettings, WebScheme};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
@@ -44,6 +45,8 @@ pub struct EnableArguments {
     /// Trusts no load balancer any more
     #[arg(long, conflicts_with = "trusted_ranges")]
     no_trusted_ranges: bool,
+    #[command(flatten)]
+    routing: RoutingFlags,
     /// Shows what would open, and changes nothing
     #[arg(long)]
     dry_run: bool,
@@ -54,6 +57,48 @@ pub struct EnableArguments {
     certificates: CertificateFlags,
     #[command(flatten)]
     floating: FloatingFlags,
+}
+
+#[derive(Debug, Args)]
+struct RoutingFlags {
+    /// Redirects routers without entry points to HTTPS [default]
+    #[arg(long)]
+    redirect_http: bool,
+    /// Lets those routers also serve plain HTTP
+    #[arg(long, conflicts_with = "redirect_http")]
+    no_redirect_http: bool,
+    /// Further entry point, such as public=https; repeatable
+    #[arg(long = "entry-point", value_name = "NAME=SCHEME", value_delimiter = ',', value_parser = entry_point)]
+    entry_points: Vec<(String, WebScheme)>,
+    /// Forgets the declared entry points
+    #[arg(long)]
+    no_entry_points: bool,
+    /// Server that the auth-url of any Ingress may name; repeatable
+    #[arg(long = "auth-server", value_name = "HOST:PORT", value_delimiter = ',')]
+    auth_servers: Vec<String>,
+    /// Forgets the declared servers
+    #[arg(long)]
+    no_auth_servers: bool,
+}
+
+fn entry_point(text: &str) -> Result<(String, WebScheme), &'static str> {
+    match text.to_ascii_lowercase().split_once('=') {
+        Some((name, "http")) => Ok((name.to_owned(), WebScheme::Http)),
+        Some((name, "https")) => Ok((name.to_owned(), WebScheme::Https)),
+        _ => Err("write NAME=http or NAME=https"),
+    }
+}
+
+impl RoutingFlags {
+    /// Adds the declarations to the earlier ones, because routes rely on those.
+    fn apply_to(self, mut settings: RouteSettings) -> RouteSettings {
+        settings.entry_points.retain(|_, _| !self.no_entry_points);
+        settings.entry_points.extend(self.entry_points);
+        settings.auth_servers.retain(|_| !self.no_auth_servers);
+        let servers = self.auth_servers.iter().map(|server| server.to_ascii_lowercase());
+        settings.auth_servers.extend(servers);
+        settings
+    }
 }
 
 #[derive(Debug, Args)]
@@ -165,11 +210,18 @@ pub async fn enable(context: &CommandContext, arguments: EnableArguments) -> Com
         } else {
             arguments.trusted_ranges
         },
+        redirect_http: (before.redirect_http || arguments.routing.redirect_http) && !arguments.routing.no_redirect_http,
+        routing: arguments.routing.apply_to(before.routing),
         certificates: arguments.certificates.apply_to(before.certificates)?,
         floating: arguments.floating.apply_to(before.floating)?,
     };
     let preview: IngressPreview = call(context, "preview", &settings).await?;
     let mut lines = describe_preview(&preview);
+    if settings.redirect_http && !before.redirect_http {
+        lines.push(
+            "Routers without entry points will redirect plain HTTP once their host has a certificate.".to_owned(),
+        );
+    }
     lines.extend(
         settings
             .floating

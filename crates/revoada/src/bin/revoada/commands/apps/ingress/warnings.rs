@@ -44,7 +44,16 @@ pub async fn warn_of_ingresses(context: &CommandContext, resources: &[Resource])
     };
     for ingress in ingresses {
         let routes = routes_of(RouteSource::Ingress(&ingress.content));
-        let mut warnings = routes.warnings();
+        // Only the leader knows the declared entry points.
+        let is_closed = status.routes.iter().any(|route| {
+            let problem = route.problem.as_deref().unwrap_or_default();
+            route.ingress == ingress.reference.name && problem.starts_with("answers 503")
+        });
+        let mut warnings = if is_closed {
+            routes.warnings()
+        } else {
+            routes.notes.clone()
+        };
         let unsigned = routes
             .http
             .iter()

@@ -100,7 +100,7 @@ fn removed_routes(former: &RouteSet, next: &RouteSet) -> BTreeSet<String> {
         let same = || {
             next.http
                 .iter()
-                .filter(|one| one.host == route.host && one.path == route.path)
+                .filter(|one| one.host == route.host && one.is_twin_of(route))
         };
         let shares_scheme = |one: &&HttpRoute| (one.http && route.http) || (one.https && route.https);
         if same().next().is_none() {
