@@ -104,12 +104,13 @@ pub const KUBERNETES_CONFORMANCE_SUITE: &str = "kubernetes-conformance.test";
 const KUBERNETES_CLIENTS: &str = "kubernetes-clients";
 /// The name by which etcd's load generator is requested. Only benchmarks need it.
 pub const ETCD_BENCHMARK: &str = "etcd-benchmark";
-/// The name by which nginx, Caddy and Traefik are requested. Only benchmarks need them.
+/// The name by which nginx, Caddy and Traefik are requested. Benchmarks need them, and a long test compares with Traefik.
 pub const PROXIES: &str = "proxies";
 /// The name of wireguard-go, and of its program. Only benchmarks need it.
 pub const WIREGUARD: &str = "wireguard-go";
 /// The peers that only long tests need.
-const FOR_LONG_TESTS: [&str; 5] = [
+const FOR_LONG_TESTS: [&str; 6] = [
+    PROXIES,
     KUBERNETES_SUITE_NAME,
     KUBERNETES_CLIENTS,
     "containerd",
@@ -348,7 +349,7 @@ Names (default: all):
 pub fn names() -> BTreeSet<&'static str> {
     let names = PEERS.iter().map(|peer| peer.name);
     names
-        .filter(|name| ![ETCD_BENCHMARK, PROXIES, WIREGUARD, KUBERNETES_CONFORMANCE].contains(name))
+        .filter(|name| ![ETCD_BENCHMARK, WIREGUARD, KUBERNETES_CONFORMANCE].contains(name))
         .collect()
 }
 

@@ -12,3 +12,4 @@ mod requests;
 mod rig;
 mod shaping;
 mod tolerance;
+mod traefik;
