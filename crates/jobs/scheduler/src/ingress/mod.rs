@@ -10,4 +10,4 @@ mod sources;
 pub use closures::RouteChecks;
 pub use middlewares::{CLOSE_ROUTES_ADVICE, MiddlewareFile, SharedMiddleware};
 pub use records::*;
-pub use sources::routes_of_job;
+pub use sources::{named_middlewares, routes_of_job};

@@ -14,6 +14,21 @@ pub fn routes_of_job(job: &JobSpec) -> RouteSet {
     routes_of(RouteSource::Services(&services_of(job)))
 }
 
+/// Returns the names in the lists of middlewares of a job's routers and chains, each with the label of its list.
+pub fn named_middlewares(job: &JobSpec) -> std::collections::BTreeSet<(String, String)> {
+    let mut named = std::collections::BTreeSet::new();
+    for (label, list) in services_of(job).iter().flat_map(|service| &service.labels) {
+        let label = label.to_ascii_lowercase();
+        if label.ends_with(".middlewares") {
+            named.extend(
+                list.split(',')
+                    .map(|name| (label.clone(), name.trim().to_ascii_lowercase())),
+            );
+        }
+    }
+    named
+}
+
 /// Returns true if a part of a job leaves its labels to another proxy.
 pub(super) fn ignores_any_labels(job: &JobSpec) -> bool {
     let in_group =

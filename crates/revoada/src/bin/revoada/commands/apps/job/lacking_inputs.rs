@@ -6,7 +6,7 @@ use clap::Args;
 use revoada::client::nomad::NomadRequest;
 use revoada_core::text::enumerated;
 use revoada_routes::{HttpRoute, Middleware, RouteHost, RouteSet};
-use revoada_scheduler::{JobDocument, ProjectInputs, routes_of_job};
+use revoada_scheduler::{JobDocument, ProjectInputs, named_middlewares, routes_of_job};
 use serde_json::Value;
 
 use super::api::if_found;
@@ -84,7 +84,14 @@ fn removed_parts(former: &JobDocument, next: &JobDocument) -> Vec<String> {
         .difference(&after)
         .map(|name| format!("the service {name}"))
         .collect();
-    removed.extend(removed_routes(&routes_of_job(former), &routes_of_job(next)));
+    let routes = routes_of_job(next);
+    removed.extend(removed_routes(&routes_of_job(former), &routes));
+    // A route that borrows a middleware looks closed here, and only the leader knows which ones protect it.
+    if routes.http.iter().any(|route| route.blocked().is_some()) {
+        let dropped = &named_middlewares(former) - &named_middlewares(next);
+        let names: BTreeSet<String> = dropped.into_iter().map(|(_, name)| name).collect();
+        removed.extend(names.iter().map(|name| format!("the middleware {name}")));
+    }
     removed
 }
 
