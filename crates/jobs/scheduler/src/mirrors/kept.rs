@@ -41,6 +41,7 @@ impl WorkState {
             Self::begin_deletion(&mut mirror);
         } else {
             mirror.volume.name = self.keep_replaced(old);
+            mirror.owner = None;
             mirror.record.begin_recovery();
             (mirror.conversion, mirror.relocation, mirror.handover_since_ns) = (None, None, None);
             (mirror.move_failure, mirror.mount_failure) = (None, None);

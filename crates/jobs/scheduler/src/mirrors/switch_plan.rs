@@ -202,6 +202,11 @@ impl WorkState {
             own.existing
                 .retain(|name| self.has_ordinary_volume(&job.namespace, name));
             let of_existing = |name: &String| {
+                // A conversion begins with the replacement of a user, so without one it would never end.
+                let mut originals = self.volumes_named(&job.namespace, name);
+                if converts && originals.all(|original| self.allocations_using(original).is_empty()) {
+                    return Some(format!("no running replica mounts {name}"));
+                }
                 let is_asked = converts || self.switch_converts(&NamespacedName::new(&job.namespace, name));
                 match is_asked || self.is_unused_so_far(&job.namespace, name) {
                     true => self.conversion_obstacle(job, name),
