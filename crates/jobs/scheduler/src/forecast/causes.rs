@@ -50,8 +50,8 @@ pub enum OutageCause {
 
 impl WorkState {
     pub(super) fn mirrors_used_by<'a>(&'a self, user: &'a Allocation) -> impl Iterator<Item = &'a Arc<MirroredVolume>> {
-        self.all::<MirroredVolume>()
-            .filter(|mirror| mirror.users.contains(&user.id))
+        let mirrors = self.all::<MirroredVolume>().take_while(|_| user.forbids_overlap());
+        mirrors.filter(|mirror| mirror.users.contains(&user.id))
     }
 
     /// Returns true if a copy on a node that stays is catching up.

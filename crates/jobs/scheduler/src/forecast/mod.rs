@@ -66,13 +66,8 @@ pub struct ServiceForecast {
     pub awaits_copy: bool,
 }
 
-/// A group that has replicas or copies on the failing nodes.
-struct ExposedService {
-    job: NamespacedName,
-    group: String,
-    /// Its live allocations before the outage, one for each instance.
-    replicas: Vec<Arc<Allocation>>,
-}
+/// One live allocation for each instance of a group. During an update an instance may have two.
+type GroupReplicas = Vec<Arc<Allocation>>;
 
 /// The copy of the state in which an outage happens.
 struct OutageTrial {
@@ -147,7 +142,7 @@ impl Outage {
 impl WorkState {
     /// Returns the effect of an outage that begins at `now_ns` on each group that it touches, by job and group.
     pub fn forecast(&self, outage: &Outage, now_ns: u64) -> Vec<ServiceForecast> {
-        let exposed = self.exposed_services(outage);
+        let exposed = self.exposed_groups(outage);
         if exposed.is_empty() {
             return Vec::new();
         }
@@ -160,10 +155,21 @@ impl WorkState {
             trial.run(commands);
             trial.now_ns += nanoseconds(STAGE_TIME);
         }
-        let forecasts = exposed
-            .iter()
-            .map(|one| self.forecast_of(one, outage, &mut trial.state));
-        forecasts.filter(|one| one.lost > 0 || one.cause.is_some()).collect()
+        let is_leaderless = outage.kind == OutageKind::DeathOfMajority;
+        let works = |one: &Allocation| {
+            let needs_leader = || one.exclusive || self.mirrors_used_by(one).next().is_some();
+            !(outage.nodes.contains(&one.node) || (is_leaderless && needs_leader()))
+        };
+        let mut forecasts = Vec::new();
+        for (job, groups) in exposed {
+            let mut after = trial.state.live_replicas(job, &groups, &works);
+            for (group, before) in self.live_replicas(job, &groups, &|_| true) {
+                let placed = after.remove(group).unwrap_or_default();
+                forecasts.push(self.forecast_of((job, group), &before, &placed, outage, &mut trial.state));
+            }
+        }
+        forecasts.retain(|one| one.lost > 0 || one.cause.is_some());
+        forecasts
     }
 
     /// Returns the nodes whose death may touch a job while the cluster keeps its majority.
@@ -175,7 +181,8 @@ impl WorkState {
         live.iter().map(|one| one.node).chain(copies).collect()
     }
 
-    fn exposed_services(&self, outage: &Outage) -> Vec<ExposedService> {
+    /// Returns the groups that have replicas or copies on the failing nodes, or need the leader that fails; by job.
+    fn exposed_groups(&self, outage: &Outage) -> BTreeMap<&NamespacedName, BTreeSet<&str>> {
         let is_leaderless = outage.kind == OutageKind::DeathOfMajority;
         let hosted = outage.nodes.iter().flat_map(|node| self.allocations_of_node(*node));
         let mirrors = self
@@ -185,13 +192,11 @@ impl WorkState {
         let users = users.filter_map(|id| self.get::<Allocation>(id));
         let all = self.all::<Allocation>().take_while(|_| is_leaderless);
         let exposed = hosted.chain(users).chain(all.filter(|one| one.exclusive));
-        let groups = exposed.filter(|one| one.is_live()).map(|one| (&one.job, &one.group));
-        let service = |(job, group): (&NamespacedName, &String)| ExposedService {
-            job: job.clone(),
-            group: group.clone(),
-            replicas: self.live_replicas(job, group, |_| true),
-        };
-        BTreeSet::from_iter(groups).into_iter().map(service).collect()
+        let mut groups: BTreeMap<_, BTreeSet<&str>> = BTreeMap::new();
+        for one in exposed.filter(|one| one.is_live()) {
+            groups.entry(&one.job).or_default().insert(&one.group);
+        }
+        groups
     }
 
     fn is_global(&self, job: &NamespacedName, group: &str) -> bool {
@@ -199,29 +204,39 @@ impl WorkState {
         version.is_some_and(|version| version.job.is_per_node(group))
     }
 
-    /// Returns one live allocation that `counts` for each instance of a group. During an update an instance may have two.
-    fn live_replicas(
+    /// Returns the replicas that `count` of some groups of a job. A group without any is left out.
+    fn live_replicas<'a>(
         &self,
         job: &NamespacedName,
-        group: &str,
-        counts: impl Fn(&Allocation) -> bool,
-    ) -> Vec<Arc<Allocation>> {
-        let is_global = self.is_global(job, group);
-        let instance = |one: &Allocation| if is_global { one.node.0 } else { one.index.into() };
-        let live = self.allocations_of_job(job);
-        let live = live.filter(|one| one.group == group && one.is_live() && counts(one));
-        let by_instance: BTreeMap<u128, _> = live.map(|one| (instance(one), Arc::clone(one))).collect();
-        by_instance.into_values().collect()
+        groups: &BTreeSet<&'a str>,
+        counts: &dyn Fn(&Allocation) -> bool,
+    ) -> BTreeMap<&'a str, GroupReplicas> {
+        let mut by_group: BTreeMap<&str, GroupReplicas> = BTreeMap::new();
+        for one in self.allocations_of_job(job).filter(|one| one.is_live() && counts(one)) {
+            if let Some(group) = groups.get(one.group.as_str()) {
+                by_group.entry(*group).or_default().push(Arc::clone(one));
+            }
+        }
+        for (group, replicas) in &mut by_group {
+            let is_global = self.is_global(job, group);
+            let instance = |one: &Allocation| if is_global { one.node.0 } else { one.index.into() };
+            replicas.sort_by_key(|one| instance(one));
+            replicas.dedup_by_key(|one| instance(one));
+        }
+        by_group
     }
 
-    fn forecast_of(&self, service: &ExposedService, outage: &Outage, after: &mut Self) -> ServiceForecast {
-        let ExposedService { job, group, replicas } = service;
+    /// Compares the `replicas` of a group with those that are `placed` in the state `after` an outage.
+    fn forecast_of(
+        &self,
+        (job, group): (&NamespacedName, &str),
+        replicas: &[Arc<Allocation>],
+        placed: &[Arc<Allocation>],
+        outage: &Outage,
+        after: &mut Self,
+    ) -> ServiceForecast {
         let is_lost = |one: &Allocation| outage.nodes.contains(&one.node);
         let is_leaderless = outage.kind == OutageKind::DeathOfMajority;
-        let needs_leader = |one: &Allocation| one.exclusive || after.mirrors_used_by(one).next().is_some();
-        let placed = after.live_replicas(job, group, |one| {
-            !(is_lost(one) || (is_leaderless && needs_leader(one)))
-        });
         let stalled: Vec<OutageCause> = placed.iter().filter_map(|one| after.stall_of(one)).collect();
         let left = (placed.len() - stalled.len()).min(replicas.len());
         let is_new = |one: &&Arc<Allocation>| self.get::<Allocation>(&one.id).is_none();
@@ -239,7 +254,7 @@ impl WorkState {
         let mut mirrors = replicas.iter().flat_map(|one| self.mirrors_used_by(one));
         ServiceForecast {
             job: job.clone(),
-            group: group.clone(),
+            group: group.to_owned(),
             replicas: replicas.len() as u32,
             lost: replicas.iter().filter(|one| is_lost(one)).count() as u32,
             left: left as u32,

@@ -25,7 +25,7 @@ fn join_in(number: u128, datacenter: &str) -> WorkCommand {
 }
 
 /// Returns the report of a node whose engine has its recorded volumes, and has created those of its allocations.
-fn engine_report(state: &WorkState, node: WorkId) -> WorkCommand {
+pub(super) fn engine_report(state: &WorkState, node: WorkId) -> WorkCommand {
     let mut mounted = BTreeSet::new();
     for allocation in state.allocations_of_node(node).filter(|one| one.is_live()) {
         let job = &state.version_of(allocation).unwrap().job;

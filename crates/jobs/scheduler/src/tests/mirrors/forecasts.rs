@@ -173,7 +173,24 @@ fn the_forecasts_of_a_hundred_nodes_with_a_thousand_replicas() {
             cluster.bench.state.execute(job, cluster.bench.now_ns).unwrap();
         }
         cluster.bench.settle();
-        cluster.converge();
+        // One report for each node is much faster than one for each replica.
+        for node in (1..=100).map(WorkId) {
+            let state = &mut cluster.bench.state;
+            let states = state
+                .allocations_of_node(node)
+                .map(|one| (one.id, obedient(one)))
+                .collect();
+            let of_engine = crate::tests::properties::engine_report(state, node);
+            let of_engine = (state.all::<MirroredVolume>().len() == 0).then_some(of_engine);
+            for report in of_engine.into_iter().chain([WorkCommand::Report { node, states }]) {
+                state.execute(report, cluster.bench.now_ns).unwrap();
+            }
+        }
+        cluster.bench.settle();
+        if cluster.bench.state.all::<MirroredVolume>().len() > 0 {
+            cluster.converge();
+        }
+        println!("{name}:");
         assert_eq!(cluster.bench.live().len(), 1_000);
         let start = std::time::Instant::now();
         let forecasts = (1..=100).flat_map(|node| cluster.forecast(&[WorkId(node)], OutageKind::Death));
@@ -181,7 +198,7 @@ fn the_forecasts_of_a_hundred_nodes_with_a_thousand_replicas() {
             (sums.0 + one.lost, sums.1 + one.replicas - one.left)
         });
         println!(
-            "{name}: {:?} for the death of each node; {stopped} replicas stop",
+            "  {:?} for the death of each node; {stopped} replicas stop",
             start.elapsed()
         );
         assert_eq!(lost, 1_000);
