@@ -170,7 +170,7 @@ impl WorkState {
 
     /// Returns the mirrored volumes that an instance mounts, with their options. They need not exist yet. A volume that is
     /// mirrored stays so for a group that does not ask for it: that group would otherwise start on an empty folder.
-    fn mirrors_of(&self, job: &JobSpec, group: &TaskGroup, index: u32) -> BTreeMap<String, MirrorOptions> {
+    pub(crate) fn mirrors_of(&self, job: &JobSpec, group: &TaskGroup, index: u32) -> BTreeMap<String, MirrorOptions> {
         let mut all = self.switched_mirrors_of(job, group, index);
         if self.all::<MirroredVolume>().len() == 0 && group.meta.mirrors.is_none() {
             return all;

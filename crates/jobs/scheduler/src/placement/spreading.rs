@@ -51,12 +51,9 @@ fn image_of(group: &TaskGroup) -> Option<&Value> {
 /// Returns the volumes and paths that keep the first replica of a service on its node.
 fn ordinary_data(state: &WorkState, job: &JobSpec, group: &TaskGroup) -> BTreeSet<String> {
     let mut entries = volumes_of(group, 0);
-    entries.retain(|entry| {
-        let declared = entry
-            .strip_prefix(NAMED_VOLUME)
-            .and_then(|name| group.declared_mirror(name, 0));
-        declared.is_none() && !state.is_mirrored_entry(&job.namespace, entry)
-    });
+    for name in state.mirrors_of(job, group, 0).keys() {
+        entries.remove(&format!("{NAMED_VOLUME}{name}"));
+    }
     entries
 }
 
