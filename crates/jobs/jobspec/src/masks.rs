@@ -158,6 +158,8 @@ fn may_have_credentials(name: &str, value: &str) -> bool {
     let name = name.to_lowercase();
     is_secret_name(&name)
         || LABEL_WORDS.iter().any(|word| name.contains(word))
+        // A rule may ask for a key in a header.
+        || (name.ends_with(".rule") && value.to_lowercase().contains("header"))
         || value.split_once("://").is_some_and(|(_, rest)| rest.contains('@'))
         || without_passwords(value) != value
 }

@@ -20,6 +20,7 @@ services:
       team: storage
       source: "https://hunter-of-url@example.org"
       traefik.http.middlewares.a.basicauth.users: hunter-of-label
+      traefik.http.routers.a.rule: Header(`X-Id`, `hunter-of-rule`)
     deploy: {labels: {traefik.http.middlewares.b.headers.customrequestheaders.x-id: hunter-of-header}}
     volumes: ["./tls.key:/tls.key:ro", "./raw:/raw:ro", "./data:/data"]
     configs: [settings]
