@@ -13,7 +13,6 @@ use tokio::sync::Semaphore;
 
 use crate::dns::{self, DnsOutcome, DnsTransport};
 use crate::resolver_file::{self, RESOLV_CONF, RESOLVER};
-use crate::resolver_relay::ResolverRelay;
 
 /// The address to which nftables leads the queries to [`RESOLVER`], so that a container can listen on port 53 itself. No
 /// protocol has this port.
@@ -34,8 +33,8 @@ const RETRY_TIME: Duration = Duration::from_millis(50);
 /// Decides on a query.
 pub(crate) type DnsAnswers = Arc<dyn Fn(&[u8], DnsTransport) -> DnsOutcome + Send + Sync>;
 
-/// The relay to the machine's resolvers, if the holder uses it.
-pub(crate) type SharedRelay = Option<Arc<ResolverRelay>>;
+/// The way to the machine's resolvers, if the holder cannot reach them itself. It returns their response to a query.
+pub(crate) type SharedRelay = Option<Arc<dyn Fn(&[u8], DnsTransport) -> io::Result<Vec<u8>> + Send + Sync>>;
 
 /// Starts the server in this thread's network. It runs until the process exits.
 pub(crate) fn start(answers: DnsAnswers, relay: SharedRelay) -> io::Result<()> {
@@ -127,7 +126,7 @@ pub(crate) fn write_message(stream: &mut impl Write, message: &[u8]) -> io::Resu
 /// resolver in the place of the machine's.
 fn forward(relay: &SharedRelay, query: &[u8], transport: DnsTransport) -> Vec<u8> {
     if let Some(relay) = relay {
-        return relay.ask(query, transport).unwrap_or_else(|_| dns::failure(query));
+        return relay(query, transport).unwrap_or_else(|_| dns::failure(query));
     }
     // The engine may rewrite the file when the machine changes its network.
     let servers = resolver_file::upstream_servers(&std::fs::read_to_string(RESOLV_CONF).unwrap_or_default());

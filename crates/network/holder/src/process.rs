@@ -27,7 +27,7 @@ use crate::protocol::{
     TAKES_HEARTBEATS, line_of, send_socket,
 };
 use crate::resolver_file::RESOLV_CONF;
-use crate::resolver_relay::ResolverRelay;
+use crate::resolver_relay;
 use crate::sockets::listening_addresses;
 use crate::stack::NetworkStack;
 use crate::tables::{HolderStatus, PROXY};
@@ -61,10 +61,7 @@ pub(crate) fn serve(path: &Path) -> io::Result<()> {
     // The agent may be another user. Only it reaches the folder.
     std::fs::set_permissions(path, Permissions::from_mode(0o666))?;
     let holder = Arc::new(NetworkHolder {
-        stack: NetworkStack::new(
-            path.with_file_name(DEVICE_SOCKET_FILE),
-            ResolverRelay::find()?.map(Arc::new),
-        ),
+        stack: NetworkStack::new(path.with_file_name(DEVICE_SOCKET_FILE), resolver_relay::find()?),
         proxy: Mutex::default(),
         listening: Mutex::default(),
         agent_seen: Mutex::default(),

@@ -10,7 +10,7 @@ use std::fs::{self, Permissions};
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::{UnixListener, UnixStream};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -19,7 +19,7 @@ use revoada_net::listener::accept_waiting;
 use revoada_system::helper;
 
 use crate::dns::DnsTransport;
-use crate::dns_server::{self, FORWARD_TIME, read_message, write_message};
+use crate::dns_server::{self, FORWARD_TIME, SharedRelay, read_message, write_message};
 use crate::resolver_file::{self, RESOLV_CONF};
 
 /// The folder of the process, in the agent's folder.
@@ -91,42 +91,36 @@ fn answer(mut client: UnixStream) -> io::Result<()> {
     write_message(&mut client, &dns_server::ask_in_turn(&servers, &query, transport))
 }
 
-/// A holder's way to the process.
-pub(crate) struct ResolverRelay {
-    socket: PathBuf,
+/// Returns a holder's way to the process if the agent has mounted its folder, and keeps the process alive from then on.
+pub(crate) fn find() -> io::Result<SharedRelay> {
+    if !Path::new(MOUNTED_FOLDER).is_dir() {
+        return Ok(None);
+    }
+    let socket = Path::new(MOUNTED_FOLDER).join(SOCKET_FILE);
+    // The agent keeps the process alive until the holder answers, so the first connection is made before that.
+    let (mut connected, path) = (UnixStream::connect(&socket), socket.clone());
+    std::thread::Builder::new().spawn(move || {
+        loop {
+            drop(connected.and_then(|mut kept| {
+                kept.write_all(&[KEEP])?;
+                io::copy(&mut kept, &mut io::sink())
+            }));
+            std::thread::sleep(RETRY_TIME);
+            connected = UnixStream::connect(&path);
+        }
+    })?;
+    let asking = move |query: &[u8], transport: DnsTransport| ask(&socket, query, transport);
+    Ok(Some(Arc::new(asking)))
 }
 
-impl ResolverRelay {
-    /// Returns it if the agent has mounted its folder, and keeps the process alive from then on.
-    pub fn find() -> io::Result<Option<Self>> {
-        if !Path::new(MOUNTED_FOLDER).is_dir() {
-            return Ok(None);
-        }
-        let socket = Path::new(MOUNTED_FOLDER).join(SOCKET_FILE);
-        // The agent keeps the process alive until the holder answers, so the first connection is made before that.
-        let (mut connected, path) = (UnixStream::connect(&socket), socket.clone());
-        std::thread::Builder::new().spawn(move || {
-            loop {
-                drop(connected.and_then(|mut kept| {
-                    kept.write_all(&[KEEP])?;
-                    io::copy(&mut kept, &mut io::sink())
-                }));
-                std::thread::sleep(RETRY_TIME);
-                connected = UnixStream::connect(&path);
-            }
-        })?;
-        Ok(Some(Self { socket }))
-    }
-
-    /// Returns the response of the machine's resolvers.
-    pub fn ask(&self, query: &[u8], transport: DnsTransport) -> io::Result<Vec<u8>> {
-        let mut stream = UnixStream::connect(&self.socket)?;
-        stream.set_read_timeout(Some(2 * FORWARD_TIME))?;
-        stream.write_all(&[match transport {
-            DnsTransport::Udp => OVER_UDP,
-            DnsTransport::Tcp => OVER_TCP,
-        }])?;
-        write_message(&mut stream, query)?;
-        read_message(&mut stream)
-    }
+/// Returns the response of the machine's resolvers.
+fn ask(socket: &Path, query: &[u8], transport: DnsTransport) -> io::Result<Vec<u8>> {
+    let mut stream = UnixStream::connect(socket)?;
+    stream.set_read_timeout(Some(2 * FORWARD_TIME))?;
+    stream.write_all(&[match transport {
+        DnsTransport::Udp => OVER_UDP,
+        DnsTransport::Tcp => OVER_TCP,
+    }])?;
+    write_message(&mut stream, query)?;
+    read_message(&mut stream)
 }
