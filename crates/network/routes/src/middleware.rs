@@ -1,7 +1,7 @@
 //! The steps between the match of a route and its action.
 
+use core::net::Ipv6Addr;
 use std::collections::BTreeMap;
-use std::net::Ipv6Addr;
 
 use ipnet::IpNet;
 

@@ -176,7 +176,7 @@ impl WorkState {
                 (middlewares, granted.unwrap_or_default())
             }
             // Only a user with host access can apply a file that needs it.
-            MiddlewareSource::File(name) => {
+            MiddlewareSource::Configuration(name) => {
                 let file = self.get::<MiddlewareFile>(&NamespacedName::new(namespace, name))?;
                 let middlewares = file.middlewares();
                 let granted = middlewares.host_options();
@@ -211,7 +211,10 @@ impl WorkState {
             self.derive_lender(&job.key.namespace, MiddlewareSource::Job(job.key.name.clone()));
         }
         for file in records.all::<MiddlewareFile>() {
-            self.derive_lender(&file.key.namespace, MiddlewareSource::File(file.key.name.clone()));
+            self.derive_lender(
+                &file.key.namespace,
+                MiddlewareSource::Configuration(file.key.name.clone()),
+            );
         }
     }
 
@@ -277,7 +280,7 @@ impl WorkState {
             for (source, lender) in lenders.iter() {
                 let (job, file) = match source {
                     MiddlewareSource::Job(job) => (Some(job), None),
-                    MiddlewareSource::File(file) => (None, Some(file)),
+                    MiddlewareSource::Configuration(file) => (None, Some(file)),
                 };
                 let borrowers: Vec<_> = self.borrowers_of(namespace, source).collect();
                 all.extend(lender.middlewares.names().map(|name| {
@@ -300,10 +303,10 @@ impl WorkState {
     pub(super) fn put_middleware_file(&mut self, file: MiddlewareFile, checks: RouteChecks) -> Result<(), WorkRefused> {
         self.require_finished_upgrade("a file of middlewares")?;
         let (before, key, middlewares) = (self.clone(), file.key.clone(), file.middlewares());
-        let source = MiddlewareSource::File(key.name.clone());
+        let source = MiddlewareSource::Configuration(key.name.clone());
         for (other, lender) in self.lenders_in(&key.namespace) {
             let twice = middlewares.names().find(|name| lender.middlewares.defines(name));
-            if let (MiddlewareSource::File(_), true, Some(name)) = (other, *other != source, twice) {
+            if let (MiddlewareSource::Configuration(_), true, Some(name)) = (other, *other != source, twice) {
                 return Err(WorkRefused::Invalid(format!(
                     "{source} is refused: {other} defines the middleware {name} already; rename it, or remove it there first"
                 )));
@@ -332,7 +335,7 @@ impl WorkState {
         let files = self.all::<MiddlewareFile>().map(|file| file.key.clone());
         for key in files.filter(|key| key.namespace == namespace).collect::<Vec<_>>() {
             self.remove::<MiddlewareFile>(&key);
-            self.follow_lender(namespace, MiddlewareSource::File(key.name));
+            self.follow_lender(namespace, MiddlewareSource::Configuration(key.name));
         }
     }
 }

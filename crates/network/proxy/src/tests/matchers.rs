@@ -9,7 +9,7 @@ async fn methods_headers_expressions_and_negations_choose_the_service() {
     let api: &[&str] = &[
         "routers.post.rule=Host(`a.test`) && Method(`POST`) && !PathPrefix(`/forms`)",
         "routers.beta.rule=Host(`a.test`) && HeaderRegexp(`X-Beta`, `^(on|yes)$`)",
-        "routers.id.rule=Host(`a.test`) && PathRegexp(`^/Users/[0-9]+$`)",
+        "routers.id.rule=Host(`a.test`) && PathRegexp(`^/Items/[0-9]+$`)",
         "routers.old.rule=Host(`a.test`) && PathPrefix(`/v{version:[12]}/`)",
     ];
     let services = [("web", &["routers.web.rule=Host(`a.test`)"][..]), ("api", api)];
@@ -19,14 +19,14 @@ async fn methods_headers_expressions_and_negations_choose_the_service() {
         (proxy.post("a.test", "/"), "api got"),
         (proxy.post("a.test", "/forms/1"), "web got"),
         (proxy.get("a.test", "/", "X-Beta: no\r\nx-beta: yes\r\n"), "api got"),
-        (proxy.get("a.test", "/Users/12?x", ""), "api got"),
-        (proxy.get("a.test", "/users/12", ""), "web got"),
+        (proxy.get("a.test", "/Items/12?x", ""), "api got"),
+        (proxy.get("a.test", "/items/12", ""), "web got"),
         (proxy.get("a.test", "/v2/x", ""), "api got"),
         (proxy.get("a.test", "/v3/x", ""), "web got"),
     ] {
         expect(request, 200, &[service]).await;
     }
-    expect(proxy.get("a.test", "/Users/%31", ""), 400, &["another route"]).await;
+    expect(proxy.get("a.test", "/Items/%31", ""), 400, &["another route"]).await;
 }
 
 #[tokio::test]

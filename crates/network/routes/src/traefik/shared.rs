@@ -92,7 +92,7 @@ pub enum MiddlewareSource {
     /// The name of a job.
     Job(String),
     /// The name of a file of dynamic configuration.
-    File(String),
+    Configuration(String),
 }
 
 impl MiddlewareSource {
@@ -100,7 +100,7 @@ impl MiddlewareSource {
     pub fn reference(&self, name: &str) -> String {
         match self {
             Self::Job(_) => name.to_owned(),
-            Self::File(_) => format!("{name}{FILE_PROVIDER}"),
+            Self::Configuration(_) => format!("{name}{FILE_PROVIDER}"),
         }
     }
 }
@@ -109,7 +109,7 @@ impl fmt::Display for MiddlewareSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Job(name) => write!(f, "the job {name:?}"),
-            Self::File(name) => write!(f, "the file {name:?}"),
+            Self::Configuration(name) => write!(f, "the file {name:?}"),
         }
     }
 }
@@ -170,7 +170,7 @@ impl<'a> MiddlewareBorrower<'a> {
 
     fn file_with(&self, name: &str) -> Result<FoundLender<'a>, String> {
         let mut definers = self.definers(name);
-        let found = definers.find(|(source, _)| matches!(source, MiddlewareSource::File(_)));
+        let found = definers.find(|(source, _)| matches!(source, MiddlewareSource::Configuration(_)));
         found.ok_or_else(|| {
             "no file of this namespace defines it; apply Traefik's dynamic configuration with `revoada apply -f FILE`"
                 .to_owned()
@@ -180,7 +180,7 @@ impl<'a> MiddlewareBorrower<'a> {
     fn job_with(&self, name: &str) -> Result<FoundLender<'a>, String> {
         let jobs = self.definers(name).filter_map(|found| match found.0 {
             MiddlewareSource::Job(job) => Some((job, found)),
-            MiddlewareSource::File(_) => None,
+            MiddlewareSource::Configuration(_) => None,
         });
         let (jobs, bound): (Vec<_>, _) = (jobs.collect(), self.bindings.get(name));
         let chosen = match (jobs.iter().find(|(job, _)| Some(*job) == bound), &jobs[..]) {
@@ -241,7 +241,7 @@ impl<'a> JobMiddlewares<'a> {
         within: Option<FoundLender<'a>>,
     ) -> Result<(MiddlewareDefinition, Option<FoundLender<'a>>), Unusable> {
         let written = reference.trim().to_ascii_lowercase();
-        let is_in_file = matches!(within, Some((MiddlewareSource::File(_), _)));
+        let is_in_file = matches!(within, Some((MiddlewareSource::Configuration(_), _)));
         let of_file = written.strip_suffix(FILE_PROVIDER);
         let (name, lender) = match of_file.or((is_in_file && !written.contains('@')).then_some(&*written)) {
             Some(name) => (name.to_owned(), self.borrower.file_with(name)),
