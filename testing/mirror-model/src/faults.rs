@@ -36,7 +36,7 @@ impl World {
             self.machines[any].disk.header.copy,
             self.machines[other].disk.header.copy,
         );
-        let kind = match self.chance.below(29) {
+        let kind = match self.chance.below(31) {
             0..3 => {
                 self.end_process(any, true);
                 "power-loss"
@@ -52,7 +52,7 @@ impl World {
                 self.handle(any, Input::Stop);
                 "restart"
             }
-            7 | 8 => {
+            7 | 8 | 28 => {
                 self.machines[any].disk.fails_until_ms = self.now_ms + self.chance.below(200);
                 "failing-disk"
             }
@@ -145,6 +145,14 @@ impl World {
                 self.requests.push_back((any, Request::Promote(copy)));
                 self.machines[writer].isolated_until_ms = until_ms;
                 "late-answers"
+            }
+            29 => {
+                self.cut_off(any, until_ms);
+                for (index, machine) in self.machines.iter_mut().enumerate() {
+                    machine.isolated_until_ms = if index == any { 0 } else { until_ms };
+                }
+                self.requests.push_back((any, Request::Promote(copy)));
+                "leader-with-one-copy"
             }
             _ if self.empties_disks && any != writer && self.record.writer.is_some() && !self.record.recovering => {
                 self.end_process(any, true);

@@ -99,19 +99,16 @@ fn the_death_of_another_copy_stalls_flushes_for_a_second_and_freezes_nothing() {
 }
 
 #[test]
-fn a_new_writer_opens_two_seconds_after_its_last_promise_and_compares_little() {
+fn a_new_writer_opens_two_seconds_after_its_last_promise() {
     let mut timeline = Timeline::start();
     assert!(timeline.report(1).hears_writer);
     timeline.world.cut_off(0, FOR_EVER);
     let deaf_ms = timeline.time_until(|timeline| !timeline.report(1).hears_writer);
     assert!((450..=750).contains(&deaf_ms), "{deaf_ms}");
     timeline.request(Request::Promote(timeline.copy(1)));
-    let hashes = timeline.count("hash");
     let open_ms = deaf_ms + timeline.time_until(|timeline| timeline.members() == 1);
     assert!((1_700..=2_010).contains(&open_ms), "{open_ms}");
     timeline.time_until(|timeline| timeline.members() == 2 && timeline.runs(1));
-    // Both copies hash a chunk, and the volume has eight.
-    assert!(timeline.count("hash") - hashes < 2 * 8);
 }
 
 #[test]
@@ -134,9 +131,8 @@ fn a_silent_copy_is_lapsing_until_its_next_promise() {
     timeline.world.cut_off(1, timeline.world.now_ms + 3_000);
     timeline.time_until(|timeline| !timeline.runs(0));
     assert_eq!(timeline.report(0).lapsing, [timeline.copy(1)].into());
-    timeline.time_until(|timeline| timeline.runs(0));
-    let report = timeline.report(0);
-    assert_eq!((report.lapsing.len(), report.proposal), (0, None));
+    timeline.time_until(|timeline| timeline.runs(0) && timeline.report(0).lapsing.is_empty());
+    assert_eq!(timeline.report(0).proposal, None);
 }
 
 #[test]

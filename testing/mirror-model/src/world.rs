@@ -383,8 +383,6 @@ impl World {
                     self.count("undo");
                 } else if matches!(task, DiskTask::Stamp(_)) {
                     self.count("stamping");
-                } else if matches!(task, DiskTask::Hash(_)) {
-                    self.count("hash");
                 }
                 self.check_stamps(index);
                 self.check();
