@@ -27,6 +27,7 @@ const BLOCK_BYTES: usize = 4_096;
 const PGBENCH_SCALE: &str = "--scale=10";
 /// The ranges of 64 KiB that change during the short absence.
 const CHANGED_RANGES: u64 = 256;
+const WARM_UP_WRITES_PER_MIB: u64 = 4;
 const IDLE_TIME: Duration = Duration::from_secs(10);
 
 /// The measurements by their names.
@@ -114,13 +115,17 @@ pub fn run_stamps(folder: &Path, size_mib: u64, seconds: u64) -> Result<()> {
         cluster.wait_for_members(&all)?;
         write_sequentially(&data, file_mib)?;
         cluster.wait_for_members(&all)?;
-        let rate = access_randomly(&data, seconds, |file, block, offset| file.write_all_at(block, offset))?;
-        samples.add(format!("{side}-random-writes-per-s"), rate);
-        cluster.wait_for_members(&all)?;
         let began = silence_writer(&mut cluster)?;
-        cluster.mount(1)?;
+        let data = cluster.mount(1)?;
         cluster.wait_for_members(&[1, 2])?;
         samples.add(format!("{side}-resync-s"), began.elapsed().as_secs_f64());
+        let write_randomly = || access_randomly(&data, seconds, |file, block, offset| file.write_all_at(block, offset));
+        // The first write to each chunk clears its stamp.
+        let mut writes = 0.0;
+        while writes < (WARM_UP_WRITES_PER_MIB * file_mib) as f64 {
+            writes += write_randomly()? * seconds as f64;
+        }
+        samples.add(format!("{side}-random-writes-per-s"), write_randomly()?);
         all.into_iter().try_for_each(|machine| cluster.cut_power(machine))?;
         fs::remove_dir_all(folder.join(side))?;
     }

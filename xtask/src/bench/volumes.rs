@@ -28,7 +28,7 @@ const COSTS: [(&str, &str, f64); 2] = [
     ("pgbench-per-s", "pgbench with 4 clients", 0.95),
     (
         "random-writes-per-s",
-        "uncached random writes of 4 KiB to a full volume",
+        "sustained uncached random writes of 4 KiB to a full volume",
         0.7,
     ),
 ];

@@ -120,13 +120,17 @@ impl DiskQueue {
         self.push(DiskTask::Write { writes, keeps_undo }, then);
     }
 
-    /// Clears stamps as early as possible, so that one sync serves all writes that wait.
-    pub fn push_clear(&mut self, chunks: Range<u64>) {
+    /// Clears stamps as early as possible, so that one sync serves all writes that wait. Returns true if it takes a sync
+    /// of its own.
+    pub fn push_clear(&mut self, chunks: Range<u64>) -> bool {
         let mut tasks = self.waiting.iter_mut().filter_map(|(task, _)| task.as_mut());
-        match tasks.rfind(|task| matches!(task, DiskTask::ClearStamps(_) | DiskTask::Stamp(_))) {
-            Some(DiskTask::ClearStamps(earlier)) => earlier.push(chunks),
-            _ => self.push(DiskTask::ClearStamps(vec![chunks]), Then::Nothing),
+        let last = tasks.rfind(|task| matches!(task, DiskTask::ClearStamps(_) | DiskTask::Stamp(_)));
+        if let Some(DiskTask::ClearStamps(earlier)) = last {
+            earlier.push(chunks);
+            return false;
         }
+        self.push(DiskTask::ClearStamps(vec![chunks]), Then::Nothing);
+        true
     }
 
     /// Adds a step that follows all tasks so far.

@@ -20,7 +20,8 @@ pub struct MirrorSettings {
     pub compare_bytes_per_s: u64,
     /// The rate at which repairs are sent. Raft shares the disk and the network.
     pub repair_bytes_per_s: u64,
-    /// The most chunks without a stamp. A resync has to read them, but writes to them cost no extra sync.
+    /// The most chunks without a stamp, unless the writes are scattered widely. A resync has to read them, but writes to
+    /// them cost no extra sync.
     pub unstamped_chunks_max: u64,
     /// The time without a write after which all chunks are stamped.
     pub stamp_idle_ms: u64,

@@ -86,8 +86,8 @@ pub(crate) fn runs_of(stamped: impl Iterator<Item = (u64, u64)>) -> Vec<StampRun
 }
 
 impl LocalCopy {
-    /// Queues a write to the image, after the clearing of its stamps.
-    pub fn write(&mut self, write: ImageWrite, keeps_undo: bool, then: Then) {
+    /// Queues a write to the image, after the clearing of its stamps. Returns true if that costs a sync.
+    pub fn write(&mut self, write: ImageWrite, keeps_undo: bool, then: Then) -> bool {
         let (extent, chunk_bytes) = (write.extent(), self.settings.chunk_bytes);
         let mut chunks = extent.chunks(chunk_bytes);
         let (stamps, last) = (&self.stamps, chunks.end.saturating_sub(1));
@@ -101,10 +101,9 @@ impl LocalCopy {
             self.disk.push_write(write, keeps_undo, then);
             return self.disk.push_clear(chunks);
         }
-        if must_clear {
-            self.disk.push_clear(chunks);
-        }
+        let costs_sync = must_clear && self.disk.push_clear(chunks);
         self.disk.push_write(write, keeps_undo, then);
+        costs_sync
     }
 
     /// Stamps chunks as they are after all writes so far.

@@ -436,12 +436,12 @@ impl Writer {
                     stream.send_data(local, extent.length, Message::Write { sequence, write });
                 }
             }
-            if let Some(stamping) = &mut self.stamping {
-                stamping.note_write(local, extent, sequence);
-            }
             self.writing.push_back(request);
             let then = Then::Writer(self.epoch, WriterStep::Written(request));
-            local.write(write, false, then);
+            let costs_sync = local.write(write, false, then);
+            if let Some(stamping) = &mut self.stamping {
+                stamping.note_write(local, extent, sequence, costs_sync);
+            }
         }
     }
 
