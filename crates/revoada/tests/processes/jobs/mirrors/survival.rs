@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{Shop, has_own_mounts};
+use crate::support::{PATIENCE, until};
 
 /// Deploys an application whose volume has these options. Returns the output, and its node.
 async fn deploy(shop: &Shop, name: &str, volume: Value) -> (String, usize) {
@@ -59,5 +60,9 @@ async fn deploy_says_what_survives_and_rebalance_returns_a_writer() {
     shop.rig.power_off(first);
     shop.comes_to_say(third, &["job", "status", "two"], "the cluster loses its majority")
         .await;
-    assert_ne!(node_of(&shop, third, "two").await, first);
+    until("the service runs on another node", 3 * PATIENCE, async || {
+        let node = node_of(&shop, third, "two").await;
+        (node != first).then_some(()).ok_or(shop.name(node))
+    })
+    .await;
 }
