@@ -14,6 +14,7 @@ use super::input::{PreparedJob, is_job_file, prepare_job_file};
 use super::resource_notes;
 use super::runners::{WorkRunners, is_work};
 use super::volume_checks::VolumeChecks;
+use crate::commands::apps::ingress;
 use crate::commands::apps::ingress::closures::CloseRoutesAnswer;
 use crate::commands::apps::ingress::middlewares::MiddlewareInput;
 use crate::commands::apps::relative::{self, RelativeOptions};
@@ -158,7 +159,10 @@ impl AppliedWork {
             ApplyStep::Job(job) => Some(job.as_change()),
             ApplyStep::Middlewares(file, _) => Some(file.as_change()),
         });
-        let (changes, flag) = (Vec::from_iter(changes), arguments.closes);
+        let (mut changes, flag) = (Vec::from_iter(changes), arguments.closes);
+        if !changes.is_empty() && !ingress::status(context).await.is_ok_and(|status| status.enabled) {
+            changes.clear();
+        }
         let tried = flag.try_routes(context, &changes, arguments.dry_run).await?;
         for step in &mut self.steps {
             match step {
