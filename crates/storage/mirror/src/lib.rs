@@ -30,15 +30,14 @@ mod replica;
 mod report;
 mod settings;
 mod space;
-mod stamps;
 mod writer;
 
 pub use self::disk::{DiskAnswer, DiskFault, DiskTask};
 pub use self::guard::{GuardVerdicts, MountEpochs, STOPPED_AFTER_SILENCE_MS, UNCONFIRMED_MS_MAX, UserGuard, UserState};
 pub use self::header::{CopyHeader, CopyState, StreamPosition};
 pub use self::ids::{CopyId, ImageId, InvalidId, VolumeId};
-pub use self::local::Output;
-pub use self::machine::{CopyMachine, CopyStart, Input};
+pub use self::local::{CopyStart, Output};
+pub use self::machine::{CopyMachine, Input};
 pub use self::message::{
     Digest, Extent, Hello, ImageWrite, LinkId, Message, PromiseRequest, RequestId, STAMPS_PER_MESSAGE_MAX, StampRun,
     Welcome,

@@ -1,18 +1,32 @@
 //! The parts of a copy that both of its roles use: the header, the record, the disk's queue and the outputs.
 
+pub(crate) mod stamps;
+
 use std::collections::{BTreeSet, VecDeque};
 
+use self::stamps::Stamps;
 use crate::disk::{DiskQueue, DiskTask, Then};
 use crate::header::{CopyHeader, StreamPosition};
 use crate::ids::CopyId;
-use crate::machine::CopyStart;
 use crate::message::{LinkId, Message, RequestId};
 use crate::planted::{Bug, is_planted};
 use crate::promise::GivenPromises;
 use crate::record::MirrorRecord;
 use crate::settings::MirrorSettings;
 use crate::space::DiskSpace;
-use crate::stamps::Stamps;
+
+/// The state in which a process finds its copy.
+#[derive(Debug, Clone, Default)]
+pub struct CopyStart {
+    /// The stored header.
+    pub header: CopyHeader,
+    /// The stored stamp of each chunk. It may be shorter than the image.
+    pub stamps: Vec<u64>,
+    /// The time, after the end of any earlier process of this copy.
+    pub now_ms: u64,
+    /// A random number, from which the process draws its stamps.
+    pub random: u64,
+}
 
 /// Something that the caller of the state machine has to do, in order.
 #[derive(Debug, Clone, PartialEq, Eq)]

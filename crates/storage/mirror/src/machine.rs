@@ -5,29 +5,16 @@ use std::collections::BTreeSet;
 use crate::disk::{DiskAnswer, DiskFault, DiskTask, RunningTask, Then};
 use crate::header::{CopyHeader, CopyState};
 use crate::ids::CopyId;
-use crate::local::{LocalCopy, Output};
+use crate::local::{CopyStart, LocalCopy, Output};
 use crate::message::{Hello, ImageWrite, LinkId, Message, RequestId};
 use crate::planted::{Bug, is_planted};
-use crate::promise::{self, UserDeadline};
+use crate::promise::UserDeadline;
 use crate::record::{Change, MirrorRecord, Proposal};
 use crate::replica::{self, Replica};
 use crate::report::{CopyReport, CopyRole};
 use crate::settings::MirrorSettings;
 use crate::space::DiskSpace;
 use crate::writer::Writer;
-
-/// The state in which a process finds its copy.
-#[derive(Debug, Clone, Default)]
-pub struct CopyStart {
-    /// The stored header.
-    pub header: CopyHeader,
-    /// The stored stamp of each chunk. It may be shorter than the image.
-    pub stamps: Vec<u64>,
-    /// The time, after the end of any earlier process of this copy.
-    pub now_ms: u64,
-    /// A random number, from which the process draws its stamps.
-    pub random: u64,
-}
 
 /// Something that has happened to a copy.
 #[derive(Debug, Clone)]
@@ -135,7 +122,7 @@ impl CopyMachine {
             (Input::ReadFailed(fault), _) => self.fail(fault),
             (Input::DiskDone(result), _) => self.finish_disk_task(result),
             (Input::Received(link, Message::Hello(hello)), _) => self.greet(link, hello),
-            (Input::Received(link, Message::Ask(request)), _) => promise::answer(local, link, request),
+            (Input::Received(link, Message::Ask(request)), _) => replica::promise(local, link, request),
             (Input::Received(link, message), Role::Writer(writer)) => writer.receive(local, link, message),
             (Input::Received(link, message), Role::Replica(replica)) if replica.link == link => {
                 if replica.receive(local, message).is_err() {

@@ -2,12 +2,10 @@
 //!
 //! **Invariant P: once a writer has opened an epoch, no user of an earlier epoch executes an instruction.**
 //!
-//! The next writer is always a member, and the users run only while every possible member has promised. This module is
-//! the side that promises; `writer/promises.rs` is the side that asks.
+//! The next writer is always a member, and the users run only while every possible member has promised. The writer asks in
+//! `writer/promises.rs`, and a copy answers in `replica.rs`.
 
 use crate::header::CopyHeader;
-use crate::local::LocalCopy;
-use crate::message::{LinkId, Message, PromiseRequest};
 use crate::planted::{Bug, is_planted};
 
 /// The time until which the users of a volume may run.
@@ -58,7 +56,7 @@ pub(crate) struct GivenPromises {
     /// It counts as hearing the writer until this time.
     pub hears_until_ms: u64,
     /// The last epoch whose writer has released it. A question that was still on its way must not bind it again.
-    released_epoch: u64,
+    pub released_epoch: u64,
 }
 
 impl GivenPromises {
@@ -81,22 +79,5 @@ impl GivenPromises {
             released_epoch: epoch,
             ..Self::default()
         };
-    }
-}
-
-/// Promises to the writer of the copy's own epoch, and ignores any other. It never waits for the disk.
-pub(crate) fn answer(local: &mut LocalCopy, link: LinkId, request: PromiseRequest) {
-    let header = &local.header;
-    let is_current = (request.epoch, Some(request.writer)) == (header.epoch, header.writer)
-        && request.epoch >= local.record.epoch
-        && request.epoch != local.promises.released_epoch;
-    let may_promise = (request.volume, request.to) == (header.volume, header.copy)
-        && (is_current || is_planted(Bug::PromisesToLowerEpoch))
-        && local.stored.promise_ms >= Some(request.duration_ms);
-    if may_promise {
-        let (term, image, sent_ms) = (PromiseTerm(request.duration_ms), header.image, request.sent_ms);
-        local.promises.bind(local.now_ms.saturating_add(term.wait_ms()));
-        local.promises.hears_until_ms = local.now_ms.saturating_add(term.0 / 2);
-        local.send(link, Message::Promise { image, sent_ms });
     }
 }

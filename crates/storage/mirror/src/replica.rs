@@ -3,8 +3,9 @@
 use crate::disk::{DiskTask, Then};
 use crate::header::{CopyState, StreamPosition};
 use crate::local::LocalCopy;
-use crate::message::{Extent, Hello, ImageWrite, LinkId, Message, Welcome};
+use crate::message::{Extent, Hello, ImageWrite, LinkId, Message, PromiseRequest, Welcome};
 use crate::planted::{Bug, is_planted};
+use crate::promise::PromiseTerm;
 use crate::space::DiskSpace;
 
 /// A message that the protocol does not allow at this point. Its stream is closed.
@@ -41,6 +42,23 @@ pub(crate) fn accepts(local: &LocalCopy, hello: &Hello) -> bool {
     (hello.volume, hello.to) == (header.volume, header.copy)
         && is_placed
         && (is_current || is_planted(Bug::SkipsEpochCheck))
+}
+
+/// Promises to the writer of the copy's own epoch, and ignores any other. It never waits for the disk.
+pub(crate) fn promise(local: &mut LocalCopy, link: LinkId, request: PromiseRequest) {
+    let header = &local.header;
+    let is_current = (request.epoch, Some(request.writer)) == (header.epoch, header.writer)
+        && request.epoch >= local.record.epoch
+        && request.epoch != local.promises.released_epoch;
+    let may_promise = (request.volume, request.to) == (header.volume, header.copy)
+        && (is_current || is_planted(Bug::PromisesToLowerEpoch))
+        && local.stored.promise_ms >= Some(request.duration_ms);
+    if may_promise {
+        let (term, image, sent_ms) = (PromiseTerm(request.duration_ms), header.image, request.sent_ms);
+        local.promises.bind(local.now_ms.saturating_add(term.wait_ms()));
+        local.promises.hears_until_ms = local.now_ms.saturating_add(term.0 / 2);
+        local.send(link, Message::Promise { image, sent_ms });
+    }
 }
 
 /// Returns the problem of a thin copy that would have to join, but has no room for the writer's data.

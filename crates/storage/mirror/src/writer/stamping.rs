@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Writer;
 use super::peer::{Stage, Stream};
 use crate::local::LocalCopy;
+use crate::local::stamps::runs_of;
 use crate::message::{Extent, Message, STAMPS_PER_MESSAGE_MAX, StampRun};
 use crate::planted::{Bug, is_planted};
-use crate::stamps::runs_of;
 
 /// Stamps cost too much if more than one in this many writes waits for the clearing of one.
 const WRITES_PER_SYNC_MIN: u64 = 8;

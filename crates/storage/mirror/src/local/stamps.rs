@@ -7,8 +7,8 @@
 
 use std::ops::Range;
 
+use super::LocalCopy;
 use crate::disk::{DiskTask, Then};
-use crate::local::LocalCopy;
 use crate::message::{ImageWrite, StampRun};
 use crate::planted::{Bug, is_planted};
 
