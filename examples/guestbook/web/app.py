@@ -23,7 +23,7 @@ def query(statement: str, *values: str) -> list[str]:
         port=os.environ.get("DB_PORT", "5432"),
         user="postgres",
         password=Path(os.environ.get("DB_PASSWORD_FILE", "/run/secrets/db-password")).read_text().strip(),
-        connect_timeout=3,
+        connect_timeout=30,  # A connection waits while the database fails over.
     )
     with closing(connection), connection, connection.cursor() as cursor:
         cursor.execute("CREATE TABLE IF NOT EXISTS entries (id serial PRIMARY KEY, entry text NOT NULL)")

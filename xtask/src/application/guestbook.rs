@@ -31,6 +31,11 @@ const IMPORTS: [&str; 2] = [
     -c 'CMD ["postgres"]' postgres.tar docker.io/library/postgres:15"#,
 ];
 
+/// Deploys it from the shared folder with a route and a mirrored volume. Further arguments of `deploy` may follow.
+pub const DEPLOY: &str = "cd guestbook
+head -c 24 /dev/urandom | base64 | revoada secret set db-password
+revoada deploy -f compose.yaml -f https.yaml -f mirrored.yaml";
+
 /// Puts the folder `guestbook` and the files of its images into the servers' shared folder.
 pub fn share(shared: &Path) -> Result<()> {
     let mut pack = Command::new("sh");
@@ -48,10 +53,10 @@ pub fn import_images(server: &dyn Machine, engine: &str) -> Result<()> {
     Ok(())
 }
 
-/// Starts adding entries over HTTPS. `server` names the cluster's CA.
-pub fn start_writer(wire: &Arc<Wire>, server: &dyn Machine, pace: WriterPace) -> Result<EntryWriter> {
+/// Starts adding entries over HTTPS, at `address`. `server` names the cluster's CA.
+pub fn start_writer(wire: &Arc<Wire>, server: &dyn Machine, address: &str, pace: WriterPace) -> Result<EntryWriter> {
     let authority = server.shared().join("ca.pem");
     fs::write(&authority, shell(server, "revoada ingress ca")?).context("cannot write a certificate")?;
     let arguments = ["--cacert", &authority.to_string_lossy(), "https://guestbook.internal"];
-    Ok(EntryWriter::start(wire, &arguments, pace))
+    Ok(EntryWriter::start(wire, address, &arguments, pace))
 }

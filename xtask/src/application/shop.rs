@@ -54,7 +54,7 @@ pub fn deploy(wire: &Arc<Wire>, server: &dyn Machine, pace: WriterPace) -> Resul
         &format!("revoada ingress enable --address {FLOATING_ADDRESS} --yes"),
     )?;
     shell(server, "revoada deploy")?;
-    let writer = EntryWriter::start(wire, &["http://shop.internal/cgi-bin/entries"], pace);
+    let writer = EntryWriter::start(wire, FLOATING_ADDRESS, &["http://shop.internal/cgi-bin/entries"], pace);
     writer.wait_for_more()?;
     Ok(writer)
 }

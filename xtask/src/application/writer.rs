@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 use std::process::Command;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
@@ -11,8 +12,6 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use test_machines::{Wire, output_of, wait_until};
-
-use super::FLOATING_ADDRESS;
 
 /// Number of entries that show that the application works.
 const ENTRIES_AWAITED: usize = 5;
@@ -28,6 +27,8 @@ pub struct WriterPace {
     pub request_limit: Duration,
     /// The longest time for which the application may accept nothing.
     pub outage_limit: Duration,
+    /// A request does not wait for the end of the one before, as those of many users do not.
+    pub overlaps: bool,
 }
 
 /// Writes until it is dropped.
@@ -39,10 +40,12 @@ pub struct EntryWriter {
     running: Option<(Sender<()>, JoinHandle<()>)>,
 }
 
-/// An application behind the floating address.
+/// An application behind the ingress.
 #[derive(Clone)]
 struct Site {
     wire: Arc<Wire>,
+    /// The address at which the ingress is asked.
+    address: String,
     /// The arguments of curl that name it.
     arguments: Vec<String>,
 }
@@ -50,19 +53,33 @@ struct Site {
 #[derive(Default)]
 struct WriterRecord {
     acknowledged: Vec<AcknowledgedEntry>,
-    last_failure: String,
+    failed: Vec<FailedRequest>,
+}
+
+struct FailedRequest {
+    began: Instant,
+    /// The error of curl, with the answer if there was one.
+    message: String,
 }
 
 struct AcknowledgedEntry {
     text: String,
+    began: Instant,
     at: Instant,
 }
 
 impl Site {
     fn curl(&self, limit_s: &str) -> Command {
         let mut curl = self.wire.command("curl");
-        curl.args(["--disable", "--silent", "--show-error", "--fail", "--noproxy", "*"]);
-        curl.args(["--connect-to", &format!("::{FLOATING_ADDRESS}:"), "--max-time", limit_s]);
+        curl.args([
+            "--disable",
+            "--silent",
+            "--show-error",
+            "--fail-with-body",
+            "--noproxy",
+            "*",
+        ]);
+        curl.args(["--connect-to", &format!("::{}:", self.address), "--max-time", limit_s]);
         curl.args(&self.arguments);
         curl
     }
@@ -72,13 +89,29 @@ impl Site {
         ensure!(answer.lines().any(|line| line == text), "the answer is {answer:?}");
         Ok(())
     }
+
+    /// Adds an entry that no other writer has, and records the outcome.
+    fn add_next(&self, limit: Duration, record: &Mutex<WriterRecord>) {
+        static NUMBER: AtomicU64 = AtomicU64::new(1);
+        let (text, began) = (
+            format!("entry-{}", NUMBER.fetch_add(1, Ordering::Relaxed)),
+            Instant::now(),
+        );
+        let added = self.add(&text, limit).map_err(|error| format!("{error:#}"));
+        let (mut record, at) = (locked(record), Instant::now());
+        match added {
+            Ok(()) => record.acknowledged.push(AcknowledgedEntry { text, began, at }),
+            Err(message) => record.failed.push(FailedRequest { began, message }),
+        }
+    }
 }
 
 impl EntryWriter {
-    /// Starts writing. `arguments` are those of curl that name the application: its URL, and its CA if it has one.
-    pub fn start(wire: &Arc<Wire>, arguments: &[&str], pace: WriterPace) -> Self {
+    /// Starts writing at `address`. `arguments` are those of curl that name the application: its URL, and its CA if it has one.
+    pub fn start(wire: &Arc<Wire>, address: &str, arguments: &[&str], pace: WriterPace) -> Self {
         let site = Site {
             wire: Arc::clone(wire),
+            address: address.to_owned(),
             arguments: arguments.iter().map(|&word| word.to_owned()).collect(),
         };
         let record = Arc::<Mutex<WriterRecord>>::default();
@@ -86,16 +119,15 @@ impl EntryWriter {
         let thread = thread::spawn({
             let (site, record) = (site.clone(), Arc::clone(&record));
             move || {
-                let mut number = 0_u64;
-                while stopped.recv_timeout(pace.pause) == Err(RecvTimeoutError::Timeout) {
-                    number += 1;
-                    let text = format!("entry-{number}");
-                    let (added, at) = (site.add(&text, pace.request_limit), Instant::now());
-                    match added {
-                        Ok(()) => locked(&record).acknowledged.push(AcknowledgedEntry { text, at }),
-                        Err(error) => locked(&record).last_failure = format!("{error:#}"),
+                let add = || site.add_next(pace.request_limit, &record);
+                thread::scope(|scope| {
+                    while stopped.recv_timeout(pace.pause) == Err(RecvTimeoutError::Timeout) {
+                        match pace.overlaps {
+                            true => drop(scope.spawn(add)),
+                            false => add(),
+                        }
                     }
-                }
+                });
             }
         });
         Self {
@@ -111,7 +143,8 @@ impl EntryWriter {
         let wanted = locked(&self.record).acknowledged.len() + ENTRIES_AWAITED;
         wait_until("the application accepts entries", self.pace.outage_limit, || {
             let record = locked(&self.record);
-            ensure!(record.acknowledged.len() >= wanted, "{}", record.last_failure);
+            let last_failure = record.failed.last().map_or("", |request| &request.message);
+            ensure!(record.acknowledged.len() >= wanted, "{last_failure}");
             Ok(())
         })
     }
@@ -127,6 +160,31 @@ impl EntryWriter {
         let record = locked(&self.record);
         let later = record.acknowledged.windows(2).filter(|pair| pair[1].at > since);
         later.map(|pair| pair[1].at - pair[0].at).max().unwrap_or_default()
+    }
+
+    /// Waits for the acknowledgement of a request that began after `since`, and returns the time of the first one.
+    pub fn first_commit_after(&self, since: Instant) -> Result<Instant> {
+        wait_until("the application accepts an entry", self.pace.outage_limit, || {
+            let record = locked(&self.record);
+            let first = record.acknowledged.iter().find(|entry| entry.began > since);
+            first.map(|entry| entry.at)
+        })
+    }
+
+    /// Stops writing, and waits for the requests that have begun.
+    pub fn finish(&mut self) -> &Self {
+        if let Some((stop, thread)) = self.running.take() {
+            drop(stop);
+            drop(thread.join());
+        }
+        self
+    }
+
+    /// Returns the errors of the requests that began after `since`.
+    pub fn failures_after(&self, since: Instant) -> Vec<String> {
+        let record = locked(&self.record);
+        let later = record.failed.iter().filter(|request| request.began > since);
+        later.map(|request| request.message.clone()).collect()
     }
 
     /// Checks that the application has every acknowledged entry, and returns their number.
@@ -147,10 +205,7 @@ impl EntryWriter {
 
 impl Drop for EntryWriter {
     fn drop(&mut self) {
-        if let Some((stop, thread)) = self.running.take() {
-            drop(stop);
-            drop(thread.join());
-        }
+        self.finish();
     }
 }
 

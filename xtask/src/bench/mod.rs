@@ -6,6 +6,7 @@
 mod build;
 mod costs;
 pub mod etcd;
+mod failover;
 mod floating;
 mod ingress;
 mod kubernetes;
@@ -76,6 +77,7 @@ const PARTS: &[(&str, BenchmarkPart)] = &[
     ("network", network::measure),
     ("volumes", volumes::measure),
     ("floating", floating::measure),
+    ("failover", failover::measure),
     ("simulation", simulation),
     ("build", build::measure),
 ];

@@ -11,7 +11,7 @@ use super::report::{NotRun, TestRunReport};
 use super::step;
 use super::tools::{self, SystemTool};
 use crate::application::servers::{self, DEBIAN_WITH_PODMAN};
-use crate::application::{WriterPace, guestbook};
+use crate::application::{FLOATING_ADDRESS, WriterPace, guestbook};
 use crate::docs::{self, PageCommand};
 
 pub const STEP: &str = "the tutorial";
@@ -20,6 +20,7 @@ const PACE: WriterPace = WriterPace {
     pause: Duration::from_millis(200),
     request_limit: Duration::from_secs(2),
     outage_limit: Duration::from_secs(300),
+    overlaps: false,
 };
 
 /// Time limit for one command, in seconds.
@@ -94,7 +95,7 @@ fn three_servers(wire: &Arc<Wire>, servers: &mut [SystemdMachine<'_>; 3]) -> Res
     }
     typed(&servers[0], &mirror, "")?;
 
-    let writer = guestbook::start_writer(wire, &servers[0], PACE)?;
+    let writer = guestbook::start_writer(wire, &servers[0], FLOATING_ADDRESS, PACE)?;
     let (mut spared, mut outages) = (vec![0, 1, 2], Vec::new());
     while let Some(&any) = spared.first() {
         let database = servers::server_with_database(&servers[any])?;

@@ -62,7 +62,9 @@ in)
     PATH="$(cat "$D/path"):/usr/sbin:/usr/bin:/sbin:/bin" "$@" ;;
 off)
   alive() { find "/sys/fs/cgroup/pids/$T-$N" -name cgroup.procs -exec cat {} + | grep -q .; }
-  for _ in $(seq 200); do alive || break; sleep 0.05; done
+  # A frozen process survives SIGKILL until it is thawed.
+  thaw() { find "/sys/fs/cgroup/freezer/$T-$N" -name freezer.state -exec sh -c 'for f; do echo THAWED >"$f"; done' sh {} + 2>/dev/null || :; }
+  for _ in $(seq 200); do alive || break; sleep 0.05; thaw; done
   # A kubelet would look for the containers of groups that are there after a boot.
   for c in $CONTROLLERS systemd; do
     find "/sys/fs/cgroup/$c/$T-$N" -mindepth 1 -depth -type d -exec rmdir {} + 2>/dev/null || :

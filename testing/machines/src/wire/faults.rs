@@ -1,5 +1,7 @@
 //! What can go wrong on a wire. Cuts and losses need nftables, and a limit of speed needs `tc`.
 
+use std::ops::RangeInclusive;
+
 use anyhow::Result;
 
 use super::Wire;
@@ -36,6 +38,11 @@ impl Wire {
     /// Drops every packet of a protocol, such as `udp`, between all machines.
     pub fn block(&self, protocol: &str) -> Result<()> {
         self.drop_frames(&[format!("ip protocol {protocol}")])
+    }
+
+    /// Drops every packet to a range of TCP ports, between all machines.
+    pub fn block_tcp_ports(&self, ports: RangeInclusive<u16>) -> Result<()> {
+        self.drop_frames(&[format!("tcp dport {}-{}", ports.start(), ports.end())])
     }
 
     /// Drops so many of a hundred frames between the machines.

@@ -38,11 +38,13 @@ impl Program {
 }
 
 /// The processes that a soak kills and freezes.
-pub const PROGRAMS: [Program; 9] = [
+pub const PROGRAMS: [Program; 11] = [
     Program::new("node", "revoada node --config", Some([3, 3])),
     Program::new("switch", " task switch ", None),
     Program::new("proxy", " task ingress", Some([3, 3])),
     Program::new("mirror engine", " task mirror serve", Some([2, 0])),
+    Program::new("mirror guard", " task mirror-guard ", None),
+    Program::new("sync helper", " task sync", Some([1, 0])),
     Program::new("keeper", " floating-address-keeper", Some([1, 1])),
     Program::new("supervisor", " task supervise ", Some([3, 0])),
     Program::new("holder", " task network", Some([3, 0])),
@@ -60,6 +62,7 @@ podman ps --all --format 'containers:{{.Names}}'
 podman ps --filter status=running --format 'running containers:{{.Names}}'
 awk '$2 ~ "^/var/lib/revoada/" && $1 ~ "^/dev/loop" && !seen[$1]++ { print "mounted volumes:" substr($1, 6) }' /proc/mounts
 ls /var/lib/revoada/jobs/mirrors 2>/dev/null | sed 's/^/copies:/'
+find /sys/fs/cgroup -type d -name '*revoada_*' -prune -printf 'guarded groups:%f\n' 2>/dev/null || :
 grep -B1 '/32 host' /proc/net/fib_trie | grep -oF "$address" | sort -u | sed 's/^/floating addresses:/'
 "#;
 
@@ -83,6 +86,7 @@ impl Inventory {
             ("mounted volumes", 1),
             ("loop devices", 1),
             ("copies", 2),
+            ("guarded groups", 1),
         ];
         things.into_iter().for_each(|(kind, count)| inventory.add(kind, count));
         inventory

@@ -38,6 +38,7 @@ const PACE: WriterPace = WriterPace {
     pause: Duration::from_millis(300),
     request_limit: Duration::from_secs(3),
     outage_limit: RECOVERY_LIMIT,
+    overlaps: false,
 };
 
 /// Does what only an operator can, and succeeds if the cluster and the application are healthy.

@@ -1,8 +1,8 @@
 //! The tutorial's application on three virtual machines that differ as users' machines do.
 //!
 //! Their clocks are slowed, so the cluster keeps its default timing. While a user writes entries, an operator restarts a
-//! node and Docker, makes a backup, and reboots the database's machine under each engine. Then that machine runs out of
-//! memory, and loses power.
+//! node and Docker, makes a backup, and reboots the database's machine under each engine. That machine is also cut off
+//! under each engine. Then it runs out of memory, and loses power.
 
 use std::fs;
 use std::path::Path;
@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow, ensure};
 use test_machines::{Debian, Machine, MachineImage, Processor, VirtualMachine, Wire};
 
-use super::DEBIAN_12;
+use super::{DEBIAN_12, freezing};
 use crate::application::servers::{self, DEBIAN_WITH_PODMAN, shell};
 use crate::application::{EntryWriter, FLOATING_ADDRESS, WriterPace, guestbook};
 
@@ -72,6 +72,7 @@ const PACE: WriterPace = WriterPace {
     pause: Duration::from_secs(2),
     request_limit: Duration::from_secs(30),
     outage_limit: Duration::from_secs(15 * 60),
+    overlaps: false,
 };
 
 /// Spares the emulation the build and most calls of the engine, and makes PostgreSQL keep its log in the volume.
@@ -102,10 +103,6 @@ for process in $(pgrep -x postgres); do test "$(cat /proc/$process/oom_score_adj
 tail /dev/zero || :
 test "$(systemctl show --property MainPID --value revoada)" = "$node"
 "#;
-
-const DEPLOY: &str = "cd guestbook
-head -c 24 /dev/urandom | base64 | revoada secret set db-password
-revoada deploy -f compose.yaml -f https.yaml -f mirrored.yaml -f overrides.yaml";
 
 /// Prints PostgreSQL's lines about its starts and stops.
 const DATABASE_LIFE: &str = "revoada exec guestbook db -- \
@@ -161,8 +158,8 @@ fn operate(wire: &Arc<Wire>, machines: &mut [VirtualMachine<'_>; 3]) -> Result<u
     shell(first, NAMES_CLOSED_PORTS)?;
     shell(&machines[WITH_DOCKER], "ufw allow 80,443/tcp")?;
     shell(first, "until revoada network check; do sleep 2; done")?;
-    shell(first, DEPLOY)?;
-    let writer = guestbook::start_writer(wire, first, PACE)?;
+    shell(first, &format!("{} -f overrides.yaml", guestbook::DEPLOY))?;
+    let writer = guestbook::start_writer(wire, first, FLOATING_ADDRESS, PACE)?;
     let mut story = Story { machines, writer };
 
     story.event("the database moves to Docker", |story| story.move_database(WITH_DOCKER))?;
@@ -182,6 +179,12 @@ fn operate(wire: &Arc<Wire>, machines: &mut [VirtualMachine<'_>; 3]) -> Result<u
     })?;
     story.event("the machine with Docker reboots", |story| story.reboot(WITH_DOCKER))?;
     story.event("the machine with a watchdog reboots", |story| story.reboot(WITH_PODMAN))?;
+    story.event("the machine with Docker is cut off", |story| {
+        story.cut_off(wire, WITH_DOCKER)
+    })?;
+    story.event("a machine with podman is cut off", |story| {
+        story.cut_off(wire, WITH_PODMAN)
+    })?;
     story.event("a program takes all memory of the database's machine", |story| {
         let before = story.database_life()?;
         let number = servers::server_with_database(&story.machines[0])?;
@@ -227,6 +230,17 @@ impl Story<'_, '_> {
             shell(machine, &format!("revoada volume move guestbook_db --to {node}"))?;
         }
         self.writer.wait_for_more()
+    }
+
+    /// Cuts a machine off while it runs the database, which has to freeze there, and to end once the machine is back.
+    fn cut_off(&self, wire: &Wire, number: usize) -> Result<()> {
+        self.move_database(number)?;
+        let machine = &self.machines[number];
+        servers::wait_for_health(machine)?;
+        let group = freezing::cut_off_and_await_freeze(wire, machine, number)?;
+        self.writer.wait_for_more()?;
+        wire.heal()?;
+        freezing::await_end(machine, &group)
     }
 
     fn database_life(&self) -> Result<String> {

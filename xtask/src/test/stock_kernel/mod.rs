@@ -1,6 +1,7 @@
 //! Applications on the kernels that users have, in virtual machines. Under emulation no time is asserted.
 
 mod distributions;
+mod freezing;
 mod power_cut;
 
 use std::path::Path;

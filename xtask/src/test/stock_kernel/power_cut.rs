@@ -1,4 +1,4 @@
-//! One virtual machine beside two machines in namespaces: it runs a database on a mirrored volume, and loses power.
+//! One virtual machine beside two machines in namespaces: it runs a database on a mirrored volume, is cut off, and loses power.
 
 use std::fs;
 use std::path::Path;
@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use test_machines::{Machine, Processor, VirtualMachine, Wire};
 
-use super::DEBIAN_12;
+use super::{DEBIAN_12, freezing};
 use crate::application::servers::{self, shell};
 use crate::application::{WriterPace, shop};
 
@@ -32,6 +32,7 @@ const PACE: WriterPace = WriterPace {
     pause: Duration::from_millis(500),
     request_limit: Duration::from_secs(10),
     outage_limit: Duration::from_secs(300),
+    overlaps: false,
 };
 
 pub fn run(program: &Path, target: &Path) -> Result<String> {
@@ -67,11 +68,13 @@ fn cut_the_writer(wire: &Arc<Wire>, operator: &dyn Machine, stock: &mut VirtualM
     ensure!(is_there, "the database has left {node} before its power cut");
     let kernel = shell(stock, "uname -r")?;
 
+    // To the others, the power cut begins here.
+    freezing::cut_off_and_await_freeze(wire, stock, VIRTUAL)?;
     stock.power_off()?;
     writer.wait_for_more()?;
     let rows = writer.check_rows()?;
     Ok(format!(
-        "all {rows} acknowledged rows are back after a power cut of Linux {}",
+        "all {rows} acknowledged rows are back after a freeze and a power cut of Linux {}",
         kernel.trim()
     ))
 }

@@ -1,5 +1,6 @@
 //! Mirrored volumes under real containers, on hosts that each have a podman of their own.
 
+mod failover;
 mod replacement;
 mod shared;
 mod survival;
@@ -210,15 +211,15 @@ async fn a_service_comes_back_on_another_node_with_every_acknowledged_write() {
     assert_eq!(shop.mirrored(standby).await, (standby, writer));
 }
 
-/// Kills the processes of a cluster whose command lines have these words, and returns their number.
-fn kill_processes(rig: &JobsRig, words: &[&str]) -> usize {
+/// Signals the processes of a cluster whose command lines have these words, and returns their number.
+fn signal_processes(rig: &JobsRig, words: &[&str], signal: Signal) -> usize {
     let folder = rig.cluster.path().file_name().unwrap().to_str().unwrap();
     let processes = fs::read_dir("/proc").unwrap().flatten().filter(|process| {
         let line = fs::read_to_string(process.path().join("cmdline")).unwrap_or_default();
         line.contains(folder) && words.iter().all(|word| line.contains(word))
     });
     let pids = processes.filter_map(|process| Pid::from_raw(process.file_name().to_str()?.parse().ok()?));
-    pids.filter(|pid| kill_process(*pid, Signal::KILL).is_ok()).count()
+    pids.filter(|pid| kill_process(*pid, signal).is_ok()).count()
 }
 
 #[tokio::test]
@@ -236,7 +237,7 @@ async fn a_service_outlives_its_engine_its_monitor_and_a_move_to_a_node_without_
         .command(0, &["run", "job/shop", "--", "sh", "-c", "echo is-up; sleep 600"]);
     let mut one_off = run.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     one_off.stdout.as_mut().unwrap().read_exact(&mut [0; 5]).unwrap();
-    assert_eq!(kill_processes(&shop.rig, &["\0mirror\0serve\0"]), 2);
+    assert_eq!(signal_processes(&shop.rig, &["\0mirror\0serve\0"], Signal::KILL), 2);
     until("the one-off command ends", 3 * PATIENCE, async || {
         one_off.try_wait().unwrap()
     })
@@ -249,7 +250,7 @@ async fn a_service_outlives_its_engine_its_monitor_and_a_move_to_a_node_without_
     );
     shop.comes_to_say(0, &["logs", "job/shop"], "start 2").await;
 
-    assert_eq!(kill_processes(&shop.rig, &["conmon\0", "\0-n\0db-"]), 1);
+    assert_eq!(signal_processes(&shop.rig, &["conmon\0", "\0-n\0db-"], Signal::KILL), 1);
     shop.comes_to_say(0, &["logs", "job/shop"], "start 3").await;
     shop.comes_to_say(0, &["events"], "monitor").await;
 

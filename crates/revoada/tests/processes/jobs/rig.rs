@@ -4,9 +4,10 @@ use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::IpAddr;
 use std::os::unix::net::UnixStream;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
+use revoada::core::FeatureLevel;
 use revoada::core::declaration::{DraftDeclaration, FabricFace, FaceSpec};
 use revoada::node::config::JobsConfig;
 use serde_json::{Value, json};
@@ -85,6 +86,16 @@ impl JobsRig {
             node.config.jobs.get_or_insert_default().engine = Some("/bin/false".into());
         }
         self
+    }
+
+    /// Makes it a cluster of the newest release, which is `program`. Nothing may run yet.
+    pub fn run_release(&mut self, program: &Path) {
+        let cluster = &mut self.cluster;
+        cluster.cluster_file = cluster.cluster_file.clone().at_level(FeatureLevel::OLDEST_SERVED);
+        fs::write(&cluster.nodes[0].config.genesis, cluster.cluster_file.render()).unwrap();
+        for node in &mut cluster.nodes {
+            node.program = Some(program.display().to_string());
+        }
     }
 
     pub async fn start(&mut self) {
@@ -226,7 +237,7 @@ pub fn succeeds(output: Output) -> String {
 }
 
 /// Kills the ingress process of a node. It needs a runtime of its own, because that of the test cannot be blocked on.
-fn end_ingress(folder: &std::path::Path) {
+fn end_ingress(folder: &Path) {
     let runtime = || {
         tokio::runtime::Builder::new_current_thread()
             .enable_all()
@@ -251,7 +262,7 @@ impl Drop for JobsRig {
 }
 
 /// Calls Nomad's API on a control socket.
-pub fn call_nomad(control: &std::path::Path, method: &str, path: &str, body: &Value) -> Result<Value, String> {
+pub fn call_nomad(control: &Path, method: &str, path: &str, body: &Value) -> Result<Value, String> {
     let exchange = || {
         let mut socket = UnixStream::connect(control)?;
         socket.set_read_timeout(Some(PATIENCE))?;

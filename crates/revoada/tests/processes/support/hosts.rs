@@ -1,6 +1,7 @@
 //! Hosts on a [`Wire`] as the tests of clusters use them: a step that fails ends the test.
 
 use std::net::{IpAddr, Ipv4Addr};
+use std::ops::RangeInclusive;
 
 use test_machines::{NetworkNamespace, Wire, WireLayout, missing};
 
@@ -117,6 +118,10 @@ impl Hosts {
 
     pub fn block(&self, protocol: &str) {
         self.wire.block(protocol).unwrap();
+    }
+
+    pub fn block_tcp_ports(&self, ports: RangeInclusive<u16>) {
+        self.wire.block_tcp_ports(ports).unwrap();
     }
 
     pub fn lose(&self, percent: u32) {

@@ -3,7 +3,6 @@
 use std::fs::{self, File};
 use std::process::{Child, Command};
 
-use revoada::core::FeatureLevel;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 
@@ -188,11 +187,7 @@ async fn containers_of_the_newest_release_keep_running_and_reach_new_ones() {
     let hosts = Hosts::new(3);
     let mut rig = JobsRig::prepare_on_as(&hosts, "quorum-3m", declare_steady);
     with_podman(&mut rig);
-    rig.cluster.cluster_file = rig.cluster.cluster_file.clone().at_level(FeatureLevel::OLDEST_SERVED);
-    fs::write(&rig.cluster.nodes[0].config.genesis, rig.cluster.cluster_file.render()).unwrap();
-    for node in &mut rig.cluster.nodes {
-        node.program = Some(released.display().to_string());
-    }
+    rig.run_release(&released);
     rig.start().await;
     let mut file = json!({"name": "shop", "services": {"db": service(1, SERVERS, json!({}))}});
     let apply_as_before = |rig: &JobsRig, file: &serde_json::Value| {
