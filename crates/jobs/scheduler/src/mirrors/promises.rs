@@ -163,7 +163,8 @@ impl WorkState {
     fn has_confirmed_stop(&self, mirror: &MirroredVolume, node: WorkId) -> bool {
         let has_stopped = |copy: &ReportedCopy| {
             let own = (copy.report.as_ref()).filter(|report| report.header.volume == mirror.record.id);
-            own.is_none_or(|report| report.record_epoch >= mirror.record.epoch)
+            let of_writer = own.filter(|report| report.header.writer == Some(report.header.copy));
+            of_writer.is_none_or(|report| report.record_epoch >= mirror.record.epoch)
                 || copy.label.as_ref().is_some_and(|label| label.is_set_aside)
         };
         let report = self.memory.mirrors.reports.get(&node);

@@ -76,7 +76,7 @@ impl WorkState {
         self.upgrade_if_unused(mirror);
         let has_promises = mirror.record.promise_ms.is_some();
         if let Some(MirrorUpgrade::Unmounting { since_ns }) = mirror.upgrade
-            && (has_promises || self.may_end_mount(mirror, since_ns))
+            && (has_promises || !mirror.is_open() || self.may_end_mount(mirror, since_ns))
         {
             mirror.upgrade = None;
         } else if !has_promises {

@@ -223,7 +223,7 @@ async fn claims_get_volumes_that_follow_their_pods() {
     create_user(&api, "db").await;
     let node_of = |pod: &Value| pod["spec"]["nodeName"].as_str().unwrap().to_owned();
     let pod = started(&api, "db", 1).await;
-    assert_eq!(pod["metadata"]["annotations"]["revoada.dev/fence"], "true", "{pod}");
+    assert!(pod["metadata"]["annotations"]["revoada.dev/fence"].is_null(), "{pod}");
     let (first, volume) = (node_of(&pod), volume_of(&api, "db").await);
     let copies = labelled(&api, &volume, 2).await;
     reported("a mirrored volume has two copies");
