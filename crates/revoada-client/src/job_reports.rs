@@ -172,6 +172,8 @@ named_states! {
         DeployFailed = "deploy-failed",
         /// Replicas with a mirrored volume work, but hold a lease that they have not asked for.
         SlowFailover = "slow-failover",
+        /// Replicas stand still until their mirrored volume works again.
+        Frozen = "frozen",
     }
 }
 

@@ -9,8 +9,8 @@ use revoada_core::error::ErrorChain;
 use revoada_core::timestamp::milliseconds;
 use revoada_jobs::{JobsService, PodVolumeUse, PublishError, WorkFailure};
 use revoada_kubernetes::volume_store::{
-    ListedVolume, MirrorRequest, MountingPod, PodPause, PublishRequest, VolumeBinding, VolumeHandle, VolumeStore,
-    VolumeStoreError,
+    GuardedPods, ListedVolume, MirrorRequest, MountingPod, PodPause, PublishRequest, VolumeBinding, VolumeHandle,
+    VolumeStore, VolumeStoreError,
 };
 use revoada_scheduler::limits::MIRROR_BYTES_MIN;
 use revoada_scheduler::{
@@ -50,7 +50,11 @@ fn listed(state: &WorkState, record: &VolumeRecord) -> ListedVolume {
         }),
         mirrored_bytes: size_bytes.or_else(|| Some(bound?.mirror?.size_bytes)),
         nodes: state.nodes_for_pods(record),
-        is_guarded: state.guards_pods(record),
+        guarded: match state.guards_pods(record) {
+            false => GuardedPods::None,
+            true if bound.is_some_and(|bound| bound.holder.is_some() && !bound.is_guarded) => GuardedPods::Next,
+            true => GuardedPods::All,
+        },
         deserted: state.deserted_by_pods(record),
     }
 }

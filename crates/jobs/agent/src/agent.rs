@@ -195,7 +195,7 @@ impl NodeAgent {
             let keep = async {
                 tokio::join!(
                     shared.volumes.mirrors.keep(&restart_users),
-                    shared.volumes.mirrors.guard.keep(&shared.pauses),
+                    shared.volumes.mirrors.guard.keep(),
                     mirrors::machine::follow(&shared.settings, &shared.fingerprint),
                     standby::keep(&shared),
                 )

@@ -29,6 +29,7 @@ use super::api::{KubernetesClient, KubernetesClientError};
 use super::fencing::{self, ASKS, must_not_run_twice};
 use super::{KubernetesHost, flags, in_full, listeners};
 use crate::key_store;
+use crate::volume_store::GuardedPods;
 
 /// The address is the same on all machines, because the API has one URL for all of them.
 const ADDRESS: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 6442);
@@ -133,7 +134,8 @@ impl BindingReviewer {
         let api = self.client()?;
         let asked = async {
             let pod = api.get(&format!("/api/v1/namespaces/{namespace}/pods/{pod}")).await?;
-            must_not_run_twice(&api, &[pod]).await
+            // A Pod that joins unguarded ones finds its node fenced, and keeps it so without an annotation.
+            must_not_run_twice(&api, &[pod], &[GuardedPods::All, GuardedPods::Next]).await
         };
         if !asked.await.map_err(|error| in_full(&error))? {
             return Ok(false);

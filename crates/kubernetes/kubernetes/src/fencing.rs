@@ -24,6 +24,7 @@ use super::health::FENCE;
 use super::keys::NODES;
 use super::{KubernetesHost, in_full};
 use crate::key_store;
+use crate::volume_store::GuardedPods;
 
 /// The annotation of a Pod that must not run twice, or of a StorageClass whose Pods must not.
 pub(super) const ASKS: &str = "revoada.dev/fence";
@@ -31,6 +32,8 @@ pub(super) const ASKS: &str = "revoada.dev/fence";
 pub(super) const GUARDED: &str = "revoada.dev/promises";
 /// The CSI driver of the cluster's own volumes, and the provisioner of its classes.
 pub(super) const VOLUME_DRIVER: &str = "volumes.revoada.dev";
+/// The class that the leader creates for mirrored volumes. Its annotation counts only where promises do not apply.
+pub(super) const MIRRORED_CLASS: &str = "mirrored";
 /// The annotation of a node with its newest session.
 const SESSION: &str = "revoada.dev/fence-session";
 /// Upstream's taint of a node whose Pods are stopped for certain, and the begin of the value by which this cluster finds its own; the
@@ -149,7 +152,8 @@ impl FencedWork for FencedPods {
             );
             let api = api?;
             let pods = api.get(&path).await?;
-            must_not_run_twice(&api, pods["items"].as_array().map(Vec::as_slice).unwrap_or_default()).await
+            let pods = pods["items"].as_array().map(Vec::as_slice).unwrap_or_default();
+            must_not_run_twice(&api, pods, &[GuardedPods::All]).await
         };
         asked.await.map_err(|error| in_full(&error))
     }
@@ -203,8 +207,13 @@ pub(super) fn asks_for_fence(object: &Value) -> bool {
 }
 
 /// Returns true if any of these Pods, or the StorageClass of one of their volumes, has the annotation. The leader also gives
-/// it to the claims of mirrored volumes, because their class may lack it. A Pod whose claims are all guarded needs no fence.
-pub(super) async fn must_not_run_twice(api: &KubernetesClient, pods: &[Value]) -> Result<bool, KubernetesClientError> {
+/// it to the claims of mirrored volumes, because their class may lack it. A Pod needs no fence if all its claims say one of
+/// `enough`, and none has a class of the user's that asks for it.
+pub(super) async fn must_not_run_twice(
+    api: &KubernetesClient,
+    pods: &[Value],
+    enough: &[GuardedPods],
+) -> Result<bool, KubernetesClientError> {
     if pods.iter().any(asks_for_fence) {
         return Ok(true);
     }
@@ -233,8 +242,11 @@ pub(super) async fn must_not_run_twice(api: &KubernetesClient, pods: &[Value]) -
                 claim => claim?,
             };
             let class = claim["spec"]["storageClassName"].as_str();
-            asks |= (has_own_volumes && asks_for_fence(&claim)) || class.is_some_and(|class| classes.contains(class));
-            are_guarded &= claim["metadata"]["annotations"][GUARDED] == "true";
+            let asking_class = class.filter(|class| classes.contains(class));
+            let guarded = claim["metadata"]["annotations"][GUARDED].as_str();
+            asks |= (has_own_volumes && asks_for_fence(&claim)) || asking_class.is_some();
+            are_guarded &= enough.iter().any(|pods| pods.annotation() == guarded)
+                && asking_class.is_none_or(|class| class == MIRRORED_CLASS);
         }
         if asks && !are_guarded {
             return Ok(true);

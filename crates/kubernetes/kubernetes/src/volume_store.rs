@@ -56,6 +56,28 @@ pub struct VolumeBinding {
     pub claim: String,
 }
 
+/// The Pods of a volume that are frozen when its promises lapse.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum GuardedPods {
+    /// None of them.
+    None,
+    /// Those that start after the present ones have ended.
+    Next,
+    /// All of them.
+    All,
+}
+
+impl GuardedPods {
+    /// Returns the value of a claim's annotation.
+    pub(crate) const fn annotation(self) -> Option<&'static str> {
+        match self {
+            Self::None => None,
+            Self::Next => Some("next"),
+            Self::All => Some("true"),
+        }
+    }
+}
+
 /// A volume of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListedVolume {
@@ -67,8 +89,8 @@ pub struct ListedVolume {
     pub mirrored_bytes: Option<u64>,
     /// The nodes on which a Pod can have it: its own, or those of its copies in sync. They may be down.
     pub nodes: BTreeSet<String>,
-    /// A new Pod relies on the promises of its copies, so its node needs no fence.
-    pub is_guarded: bool,
+    /// The Pods that rely on the promises of its copies, so that their nodes need no fence.
+    pub guarded: GuardedPods,
     /// The nodes that it has left without their help, whose Pods have to be deleted.
     pub deserted: BTreeSet<String>,
 }

@@ -38,7 +38,9 @@ impl PageProblem {
     pub fn of_job(problem: &JobProblem) -> Self {
         let remedy = match problem.kind {
             // Its reason ends in the command that helps.
-            ProblemKind::Waiting | ProblemKind::SlowFailover => return Self::new(&problem.summary, &problem.detail),
+            ProblemKind::Waiting | ProblemKind::SlowFailover | ProblemKind::Frozen => {
+                return Self::new(&problem.summary, &problem.detail);
+            }
             ProblemKind::Unplaced => "It starts as soon as a node fits.",
             ProblemKind::Unreachable => "Check that machine.",
             ProblemKind::DeployFailed => "Deploy a corrected version, or roll back.",

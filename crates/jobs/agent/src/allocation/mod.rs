@@ -379,7 +379,11 @@ impl AllocationRunner {
 
     /// Runs the checks, and starts them again when an update in place changes the services, or the node's address changes.
     async fn keep_services(self: &Arc<Self>) {
-        let mut machine = self.agent.fingerprint.subscribe();
+        let (mut machine, id, pauses) = (
+            self.agent.fingerprint.subscribe(),
+            self.id.to_string(),
+            self.agent.pauses.inner(),
+        );
         loop {
             let (context, address) = (self.context(), machine.borrow().address.clone());
             let has_moved = async { drop(machine.wait_for(|machine| machine.address != address).await) };
@@ -397,12 +401,13 @@ impl AllocationRunner {
                 biased;
                 () = self.until(&is_outdated) => {}
                 () = has_moved => {}
-                () = self.check(&context) => {}
+                () = self.agent.volumes.mirrors.guard.hold_checks(&id, &pauses) => {}
+                () = self.check(&context, pauses.clone()) => {}
             }
         }
     }
 
-    async fn check(self: &Arc<Self>, context: &Arc<AllocationContext>) {
+    async fn check(self: &Arc<Self>, context: &Arc<AllocationContext>, pauses: checks::PauseGate) {
         let describe = |spec| self.task_context(context, spec, &StringMap::new()).ok().map(Arc::new);
         let tasks = context.group.tasks.iter().filter_map(describe).collect();
         let running = watch::Sender::new(self.running_tasks(context));
@@ -418,7 +423,7 @@ impl AllocationRunner {
             Box::new(restart),
             &has_passed,
             checks::CheckLimits {
-                pauses: &self.agent.pauses,
+                pauses: &pauses,
                 starts: &self.agent.containers.starts,
             },
         ));

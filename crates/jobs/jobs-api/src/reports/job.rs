@@ -51,6 +51,7 @@ pub(super) fn report(
         }
         groups.push(report);
     }
+    found.extend(problems::of_freezes(state, job));
     let deployment = newest_deployment(state, job);
     found.extend(deployment.and_then(|deployment| problems::of_deployment(deployment, version)));
     let exclusive = spec.task_groups.iter().filter(|group| spec.is_exclusive(group));

@@ -1,11 +1,16 @@
 //! The problems of a job, in the words that every command and the web page use.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use revoada_client::job_reports::{
     AllocationReport, GroupReport, JobProblem, ProblemKind, ReplicaHealth, ReplicaState,
 };
 use revoada_client::nomad_answers::{FailedPlacement, FailedPlacements};
 use revoada_core::text::counted;
-use revoada_scheduler::{DeploymentStatus, JobDeployment, JobRecord, JobVersion, PlacementMetrics, WorkState};
+use revoada_scheduler::{
+    Allocation, ClientStatus, DeploymentStatus, JobDeployment, JobRecord, JobVersion, PlacementMetrics, WorkState,
+};
 
 use super::clause;
 
@@ -105,17 +110,38 @@ pub(super) fn of_placement(
     unplaced.into_iter().chain(waits).collect()
 }
 
-/// Returns a problem for each group that fails over slowly. It leaves the state of the job as it is.
-pub(super) fn of_failover(state: &WorkState, job: &JobRecord) -> impl Iterator<Item = JobProblem> {
-    let allocations = state.allocations_of_job(&job.key).filter(|one| one.exclusive);
-    let reasons = allocations.filter_map(|one| Some((&one.group, state.slow_failover_of(one)?)));
+/// Returns a problem for each group with an allocation for which there is a reason.
+fn of_groups<'a>(
+    allocations: impl Iterator<Item = &'a Arc<Allocation>>,
+    (kind, words): (ProblemKind, &str),
+    reason_of: impl Fn(&Allocation) -> Option<String>,
+) -> Vec<JobProblem> {
+    let reasons = allocations.filter_map(|one| Some((&one.group, reason_of(one)?)));
     let problem = |(group, detail): (&String, String)| JobProblem {
-        kind: ProblemKind::SlowFailover,
+        kind,
         group: group.clone(),
-        summary: format!("{group} fails over slowly"),
+        summary: format!("{group} {words}"),
         detail,
     };
-    std::collections::BTreeMap::from_iter(reasons).into_iter().map(problem)
+    BTreeMap::from_iter(reasons).into_iter().map(problem).collect()
+}
+
+/// Returns the problems of the groups that are frozen.
+pub(super) fn of_freezes(state: &WorkState, job: &JobRecord) -> Vec<JobProblem> {
+    let guarded = state
+        .allocations_of_job(&job.key)
+        .filter(|one| one.guarded && one.state.status == ClientStatus::Running);
+    of_groups(guarded, (ProblemKind::Frozen, "is frozen"), |one| {
+        state.freeze_reason(one)
+    })
+}
+
+/// Returns the problems of the groups that fail over slowly. They leave the state of the job as it is.
+pub(super) fn of_failover(state: &WorkState, job: &JobRecord) -> Vec<JobProblem> {
+    let leased = state.allocations_of_job(&job.key).filter(|one| one.exclusive);
+    of_groups(leased, (ProblemKind::SlowFailover, "fails over slowly"), |one| {
+        state.slow_failover_of(one)
+    })
 }
 
 /// Returns the problem of a job whose newest version could not be deployed.

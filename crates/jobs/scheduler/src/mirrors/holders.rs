@@ -92,6 +92,7 @@ impl WorkState {
             (self.member_node(node)).is_none_or(|node| node.status == WorkNodeStatus::Down && bound.mirror.is_none());
         let mirror = self.mirror_named(&bound.volume.namespace, &bound.volume.name);
         let is_deserted = bound.is_guarded && mirror.is_some_and(|one| self.deserted_nodes(one).contains(&node));
+        bound.deserted = bound.holder.filter(|_| is_deserted).or(bound.deserted);
         if is_deserted || memory.out_of_service.contains(&node) {
             (bound.holder, bound.fenced_ns) = (None, Some(self.now_ns()));
         } else if has_unmounted || is_gone {
@@ -104,11 +105,13 @@ impl WorkState {
         for (&id, &ticket) in tickets {
             let node = self.member_node(id).filter(|node| node.status == WorkNodeStatus::Ready);
             let Some(node) = node.cloned() else { continue };
-            if let Some(obstacle) = self.holding_obstacle(bound, &node) {
+            let holder = Some(VolumeHolder { node: id, ticket });
+            let given_up = (holder == bound.deserted)
+                .then(|| format!("its Pods on {} were given up, and have to end first", node.name));
+            if let Some(obstacle) = given_up.or_else(|| self.holding_obstacle(bound, &node)) {
                 bound.waiting.insert(id, obstacle);
                 continue;
             }
-            let holder = Some(VolumeHolder { node: id, ticket });
             let NamespacedName { namespace, name } = &bound.volume;
             if let Some(options) = bound.mirror.filter(|_| self.mirror_named(namespace, name).is_none()) {
                 let mirror = self.new_mirror(bound.volume.clone(), options, id);
@@ -145,7 +148,7 @@ impl WorkState {
             .collect()
     }
 
-    /// Returns true if a new Pod that mounts a volume relies on promises, on whichever node it runs.
+    /// Returns true if the Pods of a volume's next holder rely on promises, whichever node that is.
     pub fn guards_pods(&self, volume: &VolumeRecord) -> bool {
         let can_freeze = |node| self.member_node(node).is_none_or(|node| node.can_freeze());
         let mirror = self.mirror_of(volume).filter(|_| !self.is_upgrading());

@@ -205,6 +205,26 @@ impl WorkState {
         ))
     }
 
+    /// Returns the reason why a guarded allocation is frozen until something is repaired.
+    pub fn freeze_reason(&self, allocation: &Allocation) -> Option<String> {
+        let mut used = self
+            .live_mirrors()
+            .filter(|mirror| mirror.users.contains(&allocation.id) && mirror.is_open());
+        used.find_map(|mirror| {
+            let cause = if mirror.is_stalled_on(allocation.node) {
+                "waits for a writer that does not answer"
+            } else if self.usable_copies(mirror).count() < mirror.record.min_copies as usize {
+                "has fewer copies in sync than min_copies"
+            } else {
+                return None;
+            };
+            Some(format!(
+                "its volume {} {cause}; `revoada volume list` shows the copies",
+                mirror.volume.name
+            ))
+        })
+    }
+
     /// Returns the nodes that a volume leaves without their help: they are down or their copies stall, and another copy can
     /// take over.
     pub(super) fn deserted_nodes(&self, mirror: &MirroredVolume) -> BTreeSet<WorkId> {

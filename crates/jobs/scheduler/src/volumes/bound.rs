@@ -38,6 +38,9 @@ pub struct BoundVolume {
     /// The holder's guard freezes its Pods when the promises lapse.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_guarded: bool,
+    /// The last guarded holder that was given up. Its Pods may still run, so no new one may share their mount.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deserted: Option<VolumeHolder>,
     /// The time at which its holder went down or out of service, until it has another one.
     pub fenced_ns: Option<u64>,
 }

@@ -6,7 +6,7 @@
 use serde_json::{Value, json};
 
 use super::DRIVER;
-use crate::fencing::ASKS;
+use crate::fencing::{ASKS, MIRRORED_CLASS};
 use crate::watched::Objects;
 
 pub(super) const DRIVERS: &str = "/apis/storage.k8s.io/v1/csidrivers";
@@ -43,7 +43,7 @@ pub(super) fn missing(classes: &Objects) -> Vec<Value> {
     };
     let ours = [
         ("local", of_local, json!({})),
-        ("mirrored", json!({ASKS: "true"}), json!({"mirrored": "true"})),
+        (MIRRORED_CLASS, json!({ASKS: "true"}), json!({"mirrored": "true"})),
     ];
     let absent = ours.into_iter().filter(|(name, ..)| !classes.contains_key(*name));
     let class = |(name, annotations, parameters): (&str, Value, Value)| {

@@ -47,7 +47,7 @@ pub(super) fn change(node: &Value, volumes: &[ListedVolume]) -> Option<Value> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::volume_store::{VolumeBinding, VolumeHandle};
+    use crate::volume_store::{GuardedPods, VolumeBinding, VolumeHandle};
 
     #[test]
     fn a_node_has_the_labels_of_its_copies_and_keeps_other_labels() {
@@ -58,7 +58,7 @@ mod tests {
                 claim: String::new(),
             }),
             mirrored_bytes: None,
-            is_guarded: false,
+            guarded: GuardedPods::None,
             deserted: BTreeSet::new(),
             nodes: nodes.iter().map(|node| (*node).to_owned()).collect(),
         };

@@ -78,10 +78,7 @@ pub(super) fn claim_path(named: &Value) -> String {
 /// Returns the patch that has the Pods of a mirrored claim guarded or else fenced, whatever becomes of its class; none if the
 /// claim says that already.
 pub(super) fn fence_patch(claim: &Value, volume: &ListedVolume) -> Option<Value> {
-    let (annotations, guarded) = (
-        &claim["metadata"]["annotations"],
-        json!(volume.is_guarded.then_some("true")),
-    );
+    let (annotations, guarded) = (&claim["metadata"]["annotations"], json!(volume.guarded.annotation()));
     let is_due = volume.mirrored_bytes.is_some() && (annotations[ASKS] != "true" || annotations[GUARDED] != guarded);
     is_due.then(
         || json!({"metadata": {"uid": claim["metadata"]["uid"], "annotations": {ASKS: "true", GUARDED: guarded}}}),

@@ -147,24 +147,18 @@ impl MirrorGuard {
     }
 
     /// Keeps a guard running while there are users. Runs until it is dropped, which leaves the guard alone.
-    pub async fn keep(&self, pauses: &PauseGate) {
-        let serve = async {
-            let mut backoff = RETRY;
-            loop {
-                // The first serial is that of the stored users.
-                let known = self.report.borrow().serial.max(1);
-                let is_due = |users: &GuardedUsers| !users.by_id.is_empty() || users.serial > known;
-                drop(self.users.subscribe().wait_for(is_due).await);
-                match self.serve(&mut backoff).await {
-                    Ok(()) => continue,
-                    Err(error) => {
-                        tracing::warn!(%error, "the guard of mirrored volumes has failed, and is started again")
-                    }
-                }
+    pub async fn keep(&self) {
+        let mut backoff = RETRY;
+        loop {
+            // The first serial is that of the stored users.
+            let known = self.report.borrow().serial.max(1);
+            let is_due = |users: &GuardedUsers| !users.by_id.is_empty() || users.serial > known;
+            drop(self.users.subscribe().wait_for(is_due).await);
+            if let Err(error) = self.serve(&mut backoff).await {
+                tracing::warn!(%error, "the guard of mirrored volumes has failed, and is started again");
                 backoff.wait().await;
             }
-        };
-        tokio::join!(serve, self.hold_checks(pauses));
+        }
     }
 
     async fn connect(&self) -> io::Result<HelperLink> {
@@ -231,7 +225,7 @@ impl MirrorGuard {
                 (Some(UserState::Running), UserState::Frozen) => {
                     tracing::warn!(
                         user,
-                        "a user of a mirrored volume is frozen, because a copy or the leader is silent"
+                        "a user of a mirrored volume is frozen until its copies and the leader confirm the writer"
                     );
                 }
                 (Some(UserState::Running | UserState::Frozen), UserState::Killed) => {
@@ -245,9 +239,10 @@ impl MirrorGuard {
         }
     }
 
-    /// Holds the health checks while a user is frozen, in which they would hang. After a minute they may fail.
-    async fn hold_checks(&self, pauses: &PauseGate) {
-        let has_frozen = |report: &GuardReport| report.states.values().any(|state| *state == UserState::Frozen);
+    /// Holds the health checks of a user while it is frozen, because they would hang. After a minute they may fail. Runs until
+    /// it is dropped.
+    pub async fn hold_checks(&self, id: &str, pauses: &PauseGate) {
+        let has_frozen = |report: &GuardReport| report.states.get(id) == Some(&UserState::Frozen);
         loop {
             self.until_report(has_frozen).await;
             let (gate, limit) = (pauses.close(), Duration::from_millis(UNCONFIRMED_MS_MAX));

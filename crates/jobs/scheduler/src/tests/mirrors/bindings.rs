@@ -180,6 +180,13 @@ fn guarded_pods_lose_their_volume_when_their_node_is_down_and_another_copy_can_t
     let (state, record) = (&cluster.bench.state, cluster.record());
     assert_eq!(state.deserted_by_pods(&record), ["n1".to_owned()].into());
     assert_eq!(state.nodes_for_pods(&record), ["n2".to_owned()].into());
+
+    let mut returned = cluster.clone();
+    returned.run(promises::join_with_freezer(ONE));
+    assert!(returned.holder().is_none() && returned.bound().waiting[&ONE].contains("have to end"));
+    returned.report_folders(ONE, false, Some(2));
+    assert_eq!(returned.holder(), Some((ONE, 2)));
+
     cluster.report_folders(WorkId(2), false, Some(7));
     assert_eq!((cluster.holder(), cluster.writer()), (Some((WorkId(2), 7)), WorkId(2)));
 }

@@ -194,6 +194,7 @@ fn a_stalled_writer_is_replaced_at_once_if_another_copy_is_in_sync() {
             (vec![writer], 1)
         );
         assert!(alone.summary().problem.unwrap().contains("has failed: its "));
+        assert!(alone.bench.state.freeze_reason(&alone.bench.live()[0]).is_some());
     }
 }
 

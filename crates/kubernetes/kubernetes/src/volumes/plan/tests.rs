@@ -1,4 +1,5 @@
 use super::*;
+use crate::volume_store::GuardedPods;
 use crate::watched::key_of;
 
 fn objects(all: impl IntoIterator<Item = Value>) -> Arc<Objects> {
@@ -27,7 +28,7 @@ fn volume(owner: Option<&str>) -> ListedVolume {
             claim: "db".to_owned(),
         }),
         mirrored_bytes: None,
-        is_guarded: false,
+        guarded: GuardedPods::None,
         deserted: BTreeSet::new(),
         nodes: BTreeSet::new(),
     }
@@ -145,8 +146,12 @@ fn an_object_without_affinity_gets_one_and_the_claim_of_a_mirror_is_fenced() {
 fn a_claim_says_whether_its_pods_are_guarded() {
     let (mut claim, mut volume) = (claim(), volume(Some("pvc-7")));
     volume.mirrored_bytes = Some(1);
-    for (is_guarded, value) in [(true, json!("true")), (false, Value::Null)] {
-        volume.is_guarded = is_guarded;
+    for (guarded, value) in [
+        (GuardedPods::Next, json!("next")),
+        (GuardedPods::All, json!("true")),
+        (GuardedPods::None, Value::Null),
+    ] {
+        volume.guarded = guarded;
         claim["metadata"]["annotations"] = fence_patch(&claim, &volume).unwrap()["metadata"]["annotations"].take();
         assert_eq!(claim["metadata"]["annotations"], json!({ASKS: "true", GUARDED: value}));
         assert_eq!(fence_patch(&claim, &volume), None);

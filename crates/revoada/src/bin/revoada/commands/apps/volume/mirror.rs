@@ -145,7 +145,7 @@ pub async fn upgrade(context: &CommandContext, arguments: &UpgradeArguments) -> 
         return Err(CliError::new(ErrorKind::Unavailable, printable(&message)).exit(1));
     }
     let fields = json!({"name": volume.name, "namespace": volume.namespace});
-    let sentence = format!("{}: upgraded", volume.name);
+    let sentence = format!("{}: uses the fast failover", volume.name);
     context.out.value(&fields, || printable(&sentence) + "\n")
 }
 
