@@ -20,11 +20,13 @@ pub mod limits;
 mod monitor;
 mod reporter;
 mod storage;
+mod timing;
 mod writers;
 
 pub use deadlines::{StopAction, StopSchedule, StopTerms, TaskEndCause};
 pub use heartbeat::{Heartbeat, HeartbeatAnswer, HeartbeatLeader, HeartbeatSender, LeaseOffer, answer_heartbeat};
 pub use lease::{HeldLease, LeaseDeadlines, since_boot_ms};
-pub use monitor::{HeartbeatTiming, LivenessOrders, MachineAnswer, NodeMonitor};
+pub use monitor::{LivenessOrders, MachineAnswer, NodeMonitor};
 pub use reporter::{AnsweringLeader, HeartbeatReporter, state_without_runner};
 pub use storage::{LoadedWork, TakenWorkStorage, WorkStorage};
+pub use timing::HeartbeatTiming;

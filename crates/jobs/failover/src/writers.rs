@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use revoada_scheduler::{LapsedPromises, MirrorCommand, STOPPED_AFTER_SILENCE_MS, VolumeId, WorkId, WorkState};
 
-use crate::monitor::HeartbeatTiming;
+use crate::timing::HeartbeatTiming;
 
 /// The missed heartbeats after which a node counts as silent here.
 const SILENT_AFTER_HEARTBEATS: u32 = 2;
