@@ -147,10 +147,19 @@ impl RecordedShop {
 
     /// Waits until both copies are in sync and all clients are served, and checks the journal.
     async fn settle(&mut self) -> [String; 3] {
-        let clients = self.clients().await;
-        for client in &clients {
-            self.commits(client, 1).await;
-        }
+        let before = self.answers().len();
+        // The client of a node that was away may be replaced meanwhile.
+        let clients = until("each client commits a row", 4 * PATIENCE, async || {
+            tokio::time::sleep(LOOK_PAUSE).await;
+            let (clients, answers) = (self.clients().await, self.answers().split_off(before));
+            let commits = || answers.iter().filter(|one| one.row.is_some() && one.life.is_ok());
+            let waiting = clients
+                .iter()
+                .find(|client| commits().all(|one| one.client != **client));
+            let waiting = waiting.map(|client| format!("{client} of {clients:?} has not"));
+            waiting.map_or(Ok(clients), Err)
+        })
+        .await;
         (self.writer, self.standby) = self.shop.mirrored(0).await;
         self.check(self.writer).await;
         self.shop.rig.all_are_ready().await;
