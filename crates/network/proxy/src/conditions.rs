@@ -27,6 +27,8 @@ pub struct Conditions {
     tests: Vec<(Test, bool)>,
     /// The start of all paths that meet them, in lower case.
     pub path_start: String,
+    /// One of them is a regular expression of paths that ignores the case.
+    pub ignores_case: bool,
 }
 
 enum Test {
@@ -52,6 +54,7 @@ impl Conditions {
         Self {
             tests: vec![(test(as_sent(text)), true)],
             path_start: as_sent(text).to_ascii_lowercase(),
+            ignores_case: false,
         }
     }
 
@@ -73,6 +76,7 @@ impl Conditions {
                     if !condition.negated && start.len() > conditions.path_start.len() {
                         conditions.path_start = start.to_ascii_lowercase();
                     }
+                    conditions.ignores_case |= !condition.negated && regex.contains("(?i");
                     Test::PathRegex(parts.regex(regex)?)
                 }
                 RequestTest::Method(method) => Test::Method(method.clone()),

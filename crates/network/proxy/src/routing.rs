@@ -120,6 +120,7 @@ impl Routing {
             Ok(conditions) => (conditions, compiled.forward(route, ports, upstreams, parts)),
             Err(error) => (Some(Conditions::of_path(&route.path)), Err(error)),
         };
+        compiled.standing = compiled.standing.narrowed_by(conditions.as_ref());
         if let Err(error) = result {
             self.problems
                 .push(format!("the route {} answers 503: {error}", route.id));

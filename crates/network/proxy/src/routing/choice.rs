@@ -47,6 +47,15 @@ impl RouteStanding {
         }
     }
 
+    /// Counts the plain start of a regular expression as the route's path.
+    pub fn narrowed_by(self, conditions: Option<&Conditions>) -> Self {
+        let start_bytes = conditions.map_or(0, |conditions| conditions.path_start.len());
+        Self {
+            path_bytes: self.path_bytes.max(start_bytes),
+            ..self
+        }
+    }
+
     /// Returns that of the route's redirect to HTTPS. An open one takes only the requests that no other route wants.
     pub fn of_redirect(self) -> Self {
         match self.protection {
@@ -69,6 +78,8 @@ impl RouteStanding {
 #[derive(Default)]
 pub struct HostRoutes {
     plain: HostPaths<Arc<Route>>,
+    /// The same by their paths in lower case, if the host has a route with a matcher.
+    folded: HostPaths<Arc<Route>>,
     /// Those with a matcher, by the start of their paths in lower case.
     conditional: HostPaths<(Arc<Conditions>, Arc<Route>)>,
 }
@@ -96,7 +107,19 @@ impl HostRoutes {
         target: Arc<Route>,
     ) {
         match conditions {
-            None => self.plain.insert(&route.path, route.priority, precedence, target),
+            None => {
+                if route.rank.is_some() {
+                    let mut path = route.path.clone();
+                    let (PathMatch::Exact(text) | PathMatch::Segments(text) | PathMatch::Prefix(text)) = &mut path;
+                    text.make_ascii_lowercase();
+                    let strength = match target.standing.protection {
+                        Protection::Open => Precedence::Service,
+                        _ => Precedence::Refusal,
+                    };
+                    self.folded.insert(&path, route.priority, strength, target.clone());
+                }
+                self.plain.insert(&route.path, route.priority, precedence, target);
+            }
             Some(conditions) => {
                 let start = PathMatch::Prefix(conditions.path_start.clone());
                 self.conditional.insert(&start, 0, precedence, (conditions, target));
@@ -113,9 +136,21 @@ impl HostRoutes {
             true => Cow::Owned(request.path.to_ascii_lowercase()),
             false => Cow::Borrowed(request.path),
         };
-        let matching = self.conditional.matching(&lower_path);
-        let matching = matching.filter(|(conditions, _)| conditions.are_met_by(request));
-        let mut rivals: Vec<&Route> = matching.map(|(_, route)| &**route).chain(plain).collect();
+        let (mut rivals, mut ignores_case) = (Vec::<&Route>::new(), false);
+        for (conditions, route) in self.conditional.matching(&lower_path) {
+            if conditions.are_met_by(request) {
+                rivals.push(route.as_ref());
+                ignores_case |= conditions.ignores_case;
+            }
+        }
+        // A route that ignores the case must not lead around a guard that minds it.
+        if ignores_case
+            && let Some(folded) = self.folded.find(&lower_path).map(Arc::as_ref)
+            && folded.standing.protection != Protection::Open
+        {
+            rivals.push(folded);
+        }
+        rivals.extend(plain);
         // Guests take part only if one of them has the highest rank.
         let highest = (rivals.iter()).max_by_key(|route| (route.standing.rank, !route.standing.is_guest))?;
         if !highest.standing.is_guest {
@@ -123,7 +158,8 @@ impl HostRoutes {
         }
         if let Some(plain) = plain.filter(|plain| rivals.iter().all(|rival| plain.standing.keeps_from(rival.standing)))
         {
-            return Some(RouteChoice::of(plain, &[]));
+            let displaced: &[&Route] = if plain.guards.is_empty() { &[] } else { &rivals };
+            return Some(RouteChoice::of(plain, displaced));
         }
         let best = (rivals.iter()).max_by_key(|route| (route.standing.protection, route.standing.rank))?;
         Some(RouteChoice::of(best, &rivals))

@@ -70,6 +70,28 @@ async fn no_matcher_takes_a_request_past_a_guard_or_from_a_closed_route() {
 }
 
 #[tokio::test]
+async fn the_guard_of_a_regular_expression_holds_against_a_higher_priority() {
+    let users = format!("middlewares.login.basicauth.users={PASSWORD}");
+    let web: &[&str] = &[
+        &users,
+        "middlewares.near.ipallowlist.sourcerange=127.0.0.1",
+        "routers.open.rule=Host(`a.test`) && PathPrefix(`/api`)",
+        "routers.open.priority=999",
+        "routers.near.rule=Host(`b.test`)",
+        "routers.near.middlewares=near",
+        "routers.near.priority=999",
+        "routers.admin.rule=Host(`a.test`, `b.test`) && PathRegexp(`^/api/admin`)",
+        "routers.admin.middlewares=login",
+    ];
+    let proxy = proxy_of(&[TestOwner::job("default/shop", &[("web", web)])]).await;
+    for host in ["a.test", "b.test"] {
+        expect(proxy.get(host, "/api/admin", ""), 401, &[]).await;
+        expect(proxy.get(host, "/api/admin", LOGIN), 200, &[]).await;
+        expect(proxy.get(host, "/api/users", ""), 200, &[]).await;
+    }
+}
+
+#[tokio::test]
 async fn a_pattern_matches_free_hosts_and_those_of_its_namespace() {
     let named = |name, rule| TestOwner::job(name, &[("web", &[rule])]);
     let all: &[&str] = &[

@@ -50,6 +50,21 @@ async fn a_rewrite_target_replaces_the_whole_path() {
 }
 
 #[tokio::test]
+async fn another_case_of_a_path_does_not_lead_around_its_guard() {
+    let far = [("whitelist-source-range", "10.0.0.0/8")];
+    let proxy = proxy_of(&[
+        ingress("api", "/api(/|$)(.*)", "api", &[("rewrite-target", "/$2")]),
+        ingress("admin", "/api/admin", "api", &far),
+        ingress("keys", "/api/Keys", "api", &far),
+    ])
+    .await;
+    for path in ["/api/admin", "/API/admin", "/Api/admin/x", "/API/Keys"] {
+        expect(proxy.get("a.test", path, ""), 403, &[]).await;
+    }
+    expect(proxy.get("a.test", "/API/users", ""), 200, &["GET /users "]).await;
+}
+
+#[tokio::test]
 async fn sizes_ranges_and_origins_are_enforced() {
     let cors = [
         ("enable-cors", "true"),

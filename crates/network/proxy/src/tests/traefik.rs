@@ -63,7 +63,7 @@ impl SeededRandom {
             2 => format!("Path(`{}`)", self.pick(&["/", "/a", "/b/22"])),
             3 => format!(
                 "PathRegexp(`{}`)",
-                self.pick(&["^/[ab]/[0-9]+$", r"\.php$", "(?i)^/a", "^/ab?$|/c"])
+                self.pick(&["^/[ab]/[0-9]+$", r"\.php$", "^/[aA]+", "^/ab?$|/c"])
             ),
             4 => format!("Method(`{}`)", self.pick(&["GET", "post", "OPTIONS"])),
             5 => format!("Header(`X-Kind`, `{}`)", self.pick(&["one", "two"])),

@@ -35,6 +35,14 @@ fn yields_to(route: &PlannedRoute, other: &PlannedRoute) -> bool {
         || redirects_to_https(route) && (is_covered || is_same_service)
 }
 
+/// Returns true if another route guards the same requests, perhaps only over plain HTTP. HTTPS would lead around it.
+fn has_guarded_twin(route: &HttpRoute, routes: &[PlannedRoute]) -> bool {
+    routes.iter().map(|other| &other.route).any(|other| {
+        let is_peer = route.is_guarded() && other.https_source == HttpsSource::Default;
+        other.is_guarded() && other.is_twin_of(route) && !is_peer
+    })
+}
+
 /// Returns true if a route leads to a service of its own on its host.
 fn may_have_https(route: &HttpRoute) -> bool {
     let is_catch_all = route.has_host_pattern() && redirects_to_https(route);
@@ -50,7 +58,9 @@ pub(super) fn add_https(routes: &mut [PlannedRoute], tls_hosts: &TlsHosts<'_>) {
         match route.https_source {
             HttpsSource::Written => {}
             HttpsSource::Default => {
-                let is_free = may_have_https(route) && !secure.iter().any(|other| yields_to(planned, &routes[*other]));
+                let is_free = may_have_https(route)
+                    && !has_guarded_twin(route, routes)
+                    && !secure.iter().any(|other| yields_to(planned, &routes[*other]));
                 let route = &mut routes[at].route;
                 match is_free {
                     true => route.https = true,

@@ -47,6 +47,19 @@ fn https_by_default_opens_no_way_around_a_guard() {
 }
 
 #[test]
+fn https_by_default_does_not_open_the_twin_of_a_guarded_router() {
+    let twins = [
+        "routers.open.rule=Host(`a.test`)",
+        "routers.guarded.rule=Host(`a.test`)",
+        "routers.guarded.middlewares=office",
+        "middlewares.office.ipallowlist.sourcerange=::1",
+    ];
+    assert_eq!(deployed(&twins), ["both a.test/ web Only+"]);
+    let only_http = [&twins[..], &["routers.guarded.entrypoints=web"]].concat();
+    assert_eq!(deployed(&only_http), ["http a.test/ web Only+"]);
+}
+
+#[test]
 fn the_tls_of_one_ingress_holds_for_all_paths_of_its_host() {
     let path = |path, annotations| ingress(annotations, json!({"rules": [rule("a.test", path, "Prefix")]}));
     let tls = json!([{"hosts": ["a.test"], "secretName": "own"}]);
