@@ -276,7 +276,9 @@ impl WorkState {
     fn write_routes(&mut self, mut record: RouteRecord) {
         let (routes, owner) = (self.remember_routes(&record), record.owner.clone());
         let is_needed = record.ingress.is_some() || !record.claims.granted.is_empty() || !record.bindings.is_empty();
-        if routes.is_empty() && !is_needed {
+        // A job that has had routes may get them back by a rollback or a restore, which is no deploy.
+        let keeps_https = record.claims.https_by_default && self.get::<RouteRecord>(&owner).is_some();
+        if routes.is_empty() && !is_needed && !keeps_https {
             return self.forget_routes(&owner);
         }
         record.claims.follow(&routes, self.index());

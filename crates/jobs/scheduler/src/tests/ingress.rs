@@ -72,6 +72,7 @@ fn a_route_or_a_port_of_another_job_is_refused_until_that_stops() {
     bench.send(stop("first", false));
     bench.send(run("second", 1, &service(&["a.test:81", "5432:1"], "a")));
     bench.send(stop("second", true));
+    bench.send(stop("first", true));
     assert_eq!(bench.state.all::<RouteRecord>().len(), 0);
 }
 

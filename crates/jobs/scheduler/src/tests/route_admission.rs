@@ -283,3 +283,21 @@ fn a_traefik_on_the_ports_of_the_ingress_is_told_what_to_do() {
         }
     }
 }
+
+#[test]
+fn a_stopped_job_gets_its_https_back_with_a_rollback() {
+    let mut bench = cluster();
+    bench.send(deploy("shop", &[USES_AUTH, OFFICE]));
+    bench.send(stop("shop", false));
+    bench.send(WorkCommand::Revert {
+        job: key("shop"),
+        version: 0,
+        enforce_prior_version: None,
+        keeps_migrated: false,
+        untouched: BTreeSet::new(),
+        author: String::new(),
+    });
+    assert!(bench.state.route_plan().http.iter().any(|planned| planned.route.https));
+    bench.send(stop("shop", true));
+    assert_eq!(bench.state.all::<RouteRecord>().len(), 0);
+}
