@@ -8,7 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use revoada_proxy::{Replica, ReplicaAddress};
-use revoada_routes::{AuthServer, BackendPort, OwnerKind, RouteOwner, several_ports};
+use revoada_routes::{AuthLender, AuthServer, BackendPort, OwnerKind, RouteOwner, several_ports};
 use revoada_scheduler::{
     Allocation, DesiredStatus, JobRecord, JobVersion, NamespacedName, PodService, PortProtocol, TaskGroup, WorkNode,
     WorkNodeStatus, WorkState,
@@ -218,6 +218,9 @@ impl<'a> EndpointFinder<'a> {
 
     /// Returns the replicas of the service that a forward authentication names: of the same job, or else of the first job in
     /// the namespace that has this name.
+    ///
+    /// A borrowed one means the service of its lender, and that of a file the only one with this name. Another service that
+    /// happens to have the name could let everybody pass.
     pub fn of_auth_server(&self, owner: &RouteOwner, server: &AuthServer) -> ServiceEndpoints {
         let (own, port) = (
             NamespacedName::new(&owner.namespace, &owner.name),
@@ -231,11 +234,27 @@ impl<'a> EndpointFinder<'a> {
             let newest = self.state.newest_version(job).filter(|newest| !newest.stop);
             newest.is_some_and(|newest| newest.job.task_groups.iter().any(|group| has_name(newest, group)))
         };
-        let Some(job) = std::iter::once(own)
-            .chain(self.jobs_in(&owner.namespace).cloned())
-            .find(offers)
-        else {
-            return ServiceEndpoints::hopeless(format!("its namespace has no service {:?}", server.host));
+        let host = &server.host;
+        let mut offering = self.jobs_in(&owner.namespace).filter(|job| offers(job)).cloned();
+        let missing = || format!("its namespace has no service {host:?}");
+        let found = match &server.lender {
+            None if offers(&own) => Ok(own),
+            None => offering.next().ok_or_else(missing),
+            Some(AuthLender::Job(lender)) => offering.find(|job| job.name == *lender).ok_or_else(|| {
+                format!("the job {lender:?}, which defines its authentication, has no service {host:?}")
+            }),
+            Some(AuthLender::Configuration) => match (offering.next(), offering.next()) {
+                (Some(only), None) => Ok(only),
+                (Some(one), Some(other)) => Err(format!(
+                    "the jobs {:?} and {:?} both have a service {host:?}; name the one for its authentication as PROJECT_SERVICE",
+                    one.name, other.name
+                )),
+                (None, _) => Err(missing()),
+            },
+        };
+        let job = match found {
+            Ok(job) => job,
+            Err(reason) => return ServiceEndpoints::hopeless(reason),
         };
         let mut endpoints = ServiceEndpoints::default();
         for replica in self

@@ -26,7 +26,7 @@ use std::collections::BTreeMap;
 
 pub use host::{InvalidHost, parse_host};
 pub use matcher::*;
-pub use middleware::{AuthServer, Middleware};
+pub use middleware::{AuthLender, AuthServer, Middleware};
 pub use middleware_options::*;
 pub use pattern::*;
 pub use plan::*;

@@ -53,6 +53,15 @@ pub enum Middleware {
     RateLimit(RateLimit),
 }
 
+/// The source of a forward authentication that a job has borrowed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum AuthLender {
+    /// The job of this name.
+    Job(String),
+    /// A file of dynamic configuration.
+    Configuration,
+}
+
 /// The server of a forward authentication.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AuthServer {
@@ -66,8 +75,8 @@ pub struct AuthServer {
     pub https: bool,
     /// Its certificate is not verified.
     pub skips_verification: bool,
-    /// Another job or a file has defined it, whose author had any permission that it needs.
-    pub is_lent: bool,
+    /// The job or the file that has defined it, unless that is the owner of the route. Its author had any permission that it needs.
+    pub lender: Option<AuthLender>,
     /// The conventions that it expects.
     pub dialect: AuthDialect,
 }
@@ -94,7 +103,7 @@ impl AuthServer {
             port,
             https,
             skips_verification: false,
-            is_lent: false,
+            lender: None,
             dialect: AuthDialect::default(),
         })
     }
@@ -124,7 +133,8 @@ impl AuthServer {
 
     /// Describes it, if it needs host access.
     fn host_option(&self) -> Option<String> {
-        (!self.is_service() && !self.is_lent).then(|| format!("forward authentication at {}:{}", self.host, self.port))
+        (!self.is_service() && self.lender.is_none())
+            .then(|| format!("forward authentication at {}:{}", self.host, self.port))
     }
 }
 

@@ -218,3 +218,37 @@ fn a_declared_entry_point_opens_the_routes_of_jobs_that_run() {
     configure(&mut bench, record);
     assert_eq!((bench.problem(), bench.addresses().len()), (String::new(), 1));
 }
+
+#[test]
+fn a_borrowed_authentication_never_asks_another_service_of_the_same_name() {
+    let (mut bench, address) = (ViewBench::new(), "http://server:9000/");
+    let run = |bench: &mut ViewBench, id: &str, name: &str, labels: Value| {
+        let mut group = web("a", "");
+        group["Name"] = name.into();
+        group["Ingress"] = json!({"Labels": labels});
+        let job = json!({
+            "ID": id, "Namespace": "default", "Datacenters": ["*"], "NodePool": "default",
+            "Meta": {"revoada.group-names": "true"}, "TaskGroups": [group],
+        });
+        bench.send(WorkCommand::Register(JobRegistration {
+            job: JobDocument::parse(job).unwrap(),
+            ..JobRegistration::default()
+        }));
+        bench.report(true, &[9_000]);
+    };
+    let router = |middleware: &str| json!({"traefik.http.routers.r.rule": "Host(`a.test`)", "traefik.http.routers.r.middlewares": middleware});
+    let definition = json!({"traefik.http.middlewares.auth.forwardauth.address": address});
+    run(&mut bench, "login", "server", definition);
+    run(&mut bench, "app", "server", router("auth"));
+    let of_login = bench.0.all::<Allocation>().find(|one| one.job.name == "login").unwrap();
+    let table = json!(bench.view().table).to_string();
+    assert!(table.contains(&of_login.id.to_string()), "{table}");
+
+    let document = json!({"http": {"middlewares": {"auth": {"forwardAuth": {"address": address}}}}});
+    let key = revoada_scheduler::NamespacedName::new("default", "dynamic");
+    let file = revoada_scheduler::MiddlewareFile::parse(key, &document).unwrap();
+    let put = IngressCommand::PutMiddlewares(file, revoada_scheduler::RouteChecks::All);
+    bench.send(WorkCommand::Ingress(put));
+    run(&mut bench, "app", "server", router("auth@file"));
+    assert!(bench.problem().contains("both have a service"), "{}", bench.problem());
+}

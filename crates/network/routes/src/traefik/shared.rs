@@ -12,7 +12,7 @@ use super::middlewares::{self, MiddlewareDefinition};
 use super::options::Unusable;
 use super::{ServiceLabels, own_name};
 use crate::RoutedService;
-use crate::middleware::Middleware;
+use crate::middleware::{AuthLender, Middleware};
 use crate::route::RouteSet;
 
 /// The most middlewares of one router, with those in its chains.
@@ -214,7 +214,10 @@ impl<'a> MiddlewareBorrower<'a> {
                     return Err(unusable(&why));
                 }
                 if let Middleware::ForwardAuth { server, .. } = step {
-                    server.is_lent = true;
+                    server.lender = Some(match source {
+                        MiddlewareSource::Job(job) => AuthLender::Job(job.clone()),
+                        MiddlewareSource::Configuration(_) => AuthLender::Configuration,
+                    });
                 }
             }
         }
