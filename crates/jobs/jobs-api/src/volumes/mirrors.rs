@@ -148,19 +148,10 @@ pub(crate) async fn check_job(
         ..JobVersion::default()
     });
     let (later, job) = (Arc::clone(state), job.clone());
-    let (state, own, voters) = (
-        Arc::clone(state),
-        Arc::clone(&version),
-        voters.map(|member| member.id).collect(),
-    );
-    let examine = move || {
-        Ok((
-            state.mirror_warnings(&own, &voters),
-            state.image_inspections(&own),
-            state.planned_conversions(&own.job),
-        ))
-    };
-    let (mut warnings, inspections, conversions) = call.server.offload(Box::new(examine)).await?;
+    let voters: std::collections::BTreeSet<_> = voters.map(|member| member.id).collect();
+    let (state, own, judged) = (Arc::clone(state), Arc::clone(&version), Arc::clone(&version));
+    let examine = move || Ok((state.image_inspections(&own), state.planned_conversions(&own.job)));
+    let (inspections, conversions) = call.server.offload(Box::new(examine)).await?;
     let answers = inspections.into_iter().map(async |inspection| {
         let folders =
             async { ask::<Vec<String>>(call, inspection.node, pull_request(&version, &inspection.group)?).await };
@@ -168,12 +159,14 @@ pub(crate) async fn check_job(
         (inspection.group, folders.ok().flatten())
     });
     let (answers, of_sizes) = tokio::join!(join_all(answers), super::conversions::check_sizes(call, conversions));
-    warnings.extend(of_sizes?);
+    let of_sizes = of_sizes?;
     let judge = move || {
         let known = answers
             .iter()
             .filter_map(|(group, folders)| Some((group.clone(), folders.clone()?)));
         let known: ImageFolders = known.collect();
+        let mut warnings = later.with_switch(&job, &known).mirror_warnings(&judged, &voters);
+        warnings.extend(of_sizes);
         let asks = |group: &str| job.group(group).is_some_and(|group| group.meta.mirrors.is_some());
         for (group, folders) in answers.iter().filter(|(group, _)| asks(group)) {
             match folders {

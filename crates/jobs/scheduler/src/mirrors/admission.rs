@@ -142,6 +142,9 @@ impl WorkState {
         }
         let mut new = BTreeSet::new();
         for group in &job.task_groups {
+            if group.meta.copies.is_some_and(|copies| copies > 1) {
+                self.require_finished_upgrade("mirroring the new volumes of a file")?;
+            }
             if self.mirrors_of(job, group, 0).is_empty() {
                 continue;
             }

@@ -107,10 +107,13 @@ impl WorkState {
 
     pub(super) fn set_mirror_switch(&mut self, is_enabled: bool) -> Result<(), WorkRefused> {
         self.require_finished_upgrade("mirroring new volumes")?;
-        self.write_switch(MirrorSwitch {
-            is_enabled,
-            ..self.mirror_switch()
-        });
+        let mut switch = self.mirror_switch();
+        switch.is_enabled = is_enabled;
+        if !is_enabled {
+            // The conversions whose files are not copied yet are undone.
+            switch.converting.clear();
+        }
+        self.write_switch(switch);
         Ok(())
     }
 

@@ -271,8 +271,25 @@ impl WorkState {
         notes
     }
 
-    /// Returns true if the submission of a job would mirror the volumes of a group's image.
+    /// Returns the state with the wishes that the submission of a job would have.
+    pub fn with_switch(&self, job: &JobDocument, folders: &ImageFolders) -> Self {
+        let mut trial = self.clone();
+        trial.apply_switch(job, folders);
+        trial
+    }
+
+    /// Returns true if the volumes of a group's image are mirrored, or the submission of its job would mirror them.
     pub fn switch_mirrors_image(&self, job: &JobDocument, folders: &ImageFolders, group: &str) -> bool {
+        if let Some(own) = job.group(group) {
+            let mut of_image = self.possible_wishes(job, own, folders);
+            of_image.retain(|wish| wish.image.is_some());
+            let is_mirrored = |wish: &MirrorWish| {
+                (0..own.count.max(1)).all(|index| self.mirror_named(&job.namespace, &wish.name_for(index)).is_some())
+            };
+            if !of_image.is_empty() && of_image.iter().all(is_mirrored) {
+                return true;
+            }
+        }
         let families = self.families_of(job, folders, false).into_iter();
         let mut wishes = families.filter(|one| one.obstacle.is_none()).flat_map(|one| one.wishes);
         wishes.any(|wish| wish.group == group && wish.image.is_some())
