@@ -149,7 +149,7 @@ impl ActiveCheck {
                 }
             };
             let is_good = |run: &FinishedRun| run.outcome.status == CheckStatus::Success;
-            let run = Box::pin(limits.pauses.between_pauses(|| timed_run(), is_good));
+            let run = Box::pin(limits.pauses.between_pauses(timed_run, is_good));
             next.run(probe.calls_engine().then_some(limits.starts), run).await
         })
     }

@@ -57,7 +57,8 @@ async fn each_application_has_a_verdict_with_its_reasons() {
     });
     let expected = [
         "db does not survive the loss of node-2",
-        "g stops without node-2: no other node has the data of the volume data",
+        // It has not started, so its volume has no data yet.
+        "g stops without node-2: no other node takes over (the constraint \"node name = node-2\" is not met on 1 node)",
         "pair survives the loss of any one node, with fewer replicas",
         "g has fewer replicas without node-2 or node-3: no other node takes over (each replica needs its own node, and one \
          already runs on 1 node)",

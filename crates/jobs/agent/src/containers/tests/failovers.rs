@@ -22,6 +22,10 @@ impl VolumeProvider for MountedMirror {
         })
     }
 
+    async fn guard(&self, _: &TaskContext, _: &[&String], _: TaskProgress<'_>) -> Result<Vec<String>, TaskSetupError> {
+        Ok(Vec::new())
+    }
+
     async fn is_still_provided(&self, _: &str) -> bool {
         self.is_still_provided
     }

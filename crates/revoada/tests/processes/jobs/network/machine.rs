@@ -1,15 +1,17 @@
 //! What containers get from their machine: its resolver, and the routes of its ingress. Also their own host names.
 
-use std::path::Path;
-
 use super::*;
 
 /// Gives a host a resolver on its loopback address, as systemd-resolved's stub is, and the `resolv.conf` that names it.
-fn serve_dns_on_loopback(hosts: &Hosts) {
-    // `ip netns exec` shows this file to the node in the place of the machine's.
-    let folder = Path::new("/etc/netns").join(hosts.name(0));
-    fs::create_dir_all(&folder).unwrap();
-    fs::write(folder.join("resolv.conf"), "nameserver 127.0.0.53\n").unwrap();
+fn serve_dns_on_loopback(hosts: &Hosts, rig: &mut JobsRig) {
+    let file = rig.cluster.path().join("resolv.conf");
+    fs::write(&file, "nameserver 127.0.0.53\n").unwrap();
+    let (script, file) = (
+        r#"mount --bind "$0" /etc/resolv.conf && exec "$@""#,
+        file.to_str().unwrap(),
+    );
+    let with_file = ["unshare", "--mount", "--propagation=slave", "sh", "-c", script, file];
+    rig.cluster.nodes[0].launcher.extend(with_file.map(str::to_owned));
     serve_dns(hosts.network(0), "127.0.0.53:53");
 }
 
@@ -29,8 +31,8 @@ async fn containers_use_the_resolver_and_the_routes_of_their_machine_and_resolve
         return not_run("jobs::network::machine", &why);
     }
     let hosts = Hosts::new(1);
-    serve_dns_on_loopback(&hosts);
     let mut rig = JobsRig::prepare_on_as(&hosts, "solo", declare_steady);
+    serve_dns_on_loopback(&hosts, &mut rig);
     with_podman(&mut rig);
     rig.start().await;
     rig.revoada(0, &["ingress", "enable", "--yes"]);
