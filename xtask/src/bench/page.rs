@@ -153,7 +153,6 @@ These figures come from few runs on one machine with two cores. `cargo xtask ben
 | `revoada backup now`, time relative to `restic backup` | 1.25 (1.17–1.62) | an idle volume with 1,024 files of 1 MiB, into an empty folder; median of four runs in turns |
 | `revoada volume move`, s | 3.2 | 1,024 files of 1 MiB; median of three runs, in turns with the next row |
 | `tar` through `socat` with TLS, and a sync, s | 3.4 | the same files |
-| Kubernetes: from a machine's power loss until its PostgreSQL on a mirrored volume accepts rows again, s | 33 and 38 | the two failovers of one run of the test in `kubernetes/pulled_plug.rs` |
 
 The nodes needed no more memory for a move of 10 GiB than for one of 1 GiB.
 ";
