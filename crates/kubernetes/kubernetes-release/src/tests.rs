@@ -111,7 +111,7 @@ fn each_defect_of_a_folder_is_named() {
     };
     let for_arm = [&b"\x7fELF"[..], &[0; 14], &[183, 0]].concat();
     let (kubernetes, coredns) = (ReleasePart::Kubernetes, ReleasePart::Coredns);
-    let cases: [(FolderChange<'_>, &str); 8] = [
+    let cases: [(FolderChange<'_>, &str); 9] = [
         (
             &|at| fs::write(at.join("kubelet"), "x").unwrap(),
             "kubelet has a wrong checksum",
