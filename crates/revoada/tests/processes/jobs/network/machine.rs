@@ -69,11 +69,16 @@ async fn containers_use_the_resolver_and_the_routes_of_their_machine_and_resolve
     let [relay] = relays(&rig)[..] else {
         panic!("{:?}", relays(&rig))
     };
+    let node = &mut rig.cluster.nodes[0];
+    node.kill();
+    assert!(client.run(lookup).contains("192.0.2.7"));
+    // The engine's mounts are in the namespace of the first start, in which the relay still is.
+    let target = format!("--target={}", relay.as_raw_nonzero());
+    node.launcher = ["nsenter", &target, "--mount", "--net"].map(str::to_owned).to_vec();
+    node.start();
+    rig.call_patiently(0, "GET", "/v1/job/shop", &Value::Null).await;
     kill_process(relay, Signal::KILL).unwrap();
     client.expect(lookup, "192.0.2.7").await;
-    rig.cluster.nodes[0].kill();
-    assert!(client.run(lookup).contains("192.0.2.7"));
-    rig.cluster.nodes[0].start();
     rig.call_patiently(0, "DELETE", "/v1/job/shop", &Value::Null).await;
     until("the relay ends with the last container", 6 * PATIENCE, async || {
         let left = relays(&rig);

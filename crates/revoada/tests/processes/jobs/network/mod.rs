@@ -40,12 +40,13 @@ impl TestContainer {
         let pid = until(&what, 6 * PATIENCE, async || {
             let mut command = Command::new("sh");
             command.args(["-c", script]).arg(&engine).arg(task);
-            let answer = printed(&command.envs(node.environment.clone()).output().unwrap());
+            let output = command.envs(node.environment.clone()).output().unwrap();
+            let answer = String::from_utf8_lossy(&output.stdout);
             if answer.trim().parse::<u32>().is_ok_and(|pid| pid > 0) {
                 return Ok(answer.trim().to_owned());
             }
             tokio::time::sleep(PATIENCE / 30).await;
-            Err(format!("{answer}\n{}", node.log_text()))
+            Err(format!("{}\n{}", printed(&output), node.log_text()))
         });
         Self {
             name: task.to_owned(),
