@@ -19,7 +19,7 @@ postgres)
   path=$home/bin:$path
   programs=("$home"/bin/{postgres,initdb,psql,pg_isready} "$home"/lib/{plpgsql,dict_snowball}.so)
   mapfile -t libraries < <(ldd "${programs[@]}" | grep -o '/[^ ]* (0x' | cut -d ' ' -f 1 | sort -u)
-  cp -rL --parents "${programs[@]}" "${libraries[@]}" "/usr/share/postgresql/${home##*/}" "$root"
+  cp -rL --parents "${programs[@]}" "${libraries[@]}" /etc/ld.so.cache "/usr/share/postgresql/${home##*/}" "$root"
   mkdir -p "$root"/{usr/share/zoneinfo,var/run}; mkdir -m 1777 "$root/var/run/postgresql"
   printf '%s\n' root:x:0:0::/:/bin/sh postgres:x:999:999::/tmp:/bin/sh >"$root/etc/passwd" ;;
 *) echo "image.sh: there is no image $kind" >&2; exit 2 ;;
