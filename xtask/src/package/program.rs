@@ -1,9 +1,8 @@
 //! The program for a package: without shared libraries, and without a trace of the machine that built it.
 //!
 //! It is linked with musl, by the linker of the Rust toolchain. musl looks names up in `/etc/hosts` and by DNS only; its
-//! slow allocator is not used, because the program has its own. Its `memcmp` takes about three times as long as glibc's
-//! under `revoada bench`, which is a part of the slowdown that docs/benchmarks.md states. Rejected: a static glibc. To look
-//! a name up it loads the modules that `/etc/nsswitch.conf` names, and fails where they belong to another glibc.
+//! slow allocator and `memcmp` are not used, because the program has its own. Rejected: a static glibc. To look a name up
+//! it loads the modules that `/etc/nsswitch.conf` names, and fails where they belong to another glibc.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

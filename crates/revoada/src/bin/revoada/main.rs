@@ -16,6 +16,9 @@ mod help;
 mod helpers;
 mod local;
 mod logins;
+#[cfg(any(test, target_env = "musl"))]
+#[expect(unsafe_code, reason = "a function of the C library has no safe form")]
+mod memcmp;
 mod node_client;
 mod output;
 mod polling;
