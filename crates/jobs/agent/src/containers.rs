@@ -325,7 +325,7 @@ impl ContainerDrivers {
         let kept = mounts::kept_folders(task, &image.data_folders).map_err(invalid)?;
         if !kept.is_empty() {
             progress(format!(
-                "The image keeps data in {kept:?}, in volumes on this node; `revoada volume list` shows them"
+                "The image keeps data in {kept:?}; `revoada volume list` shows those volumes"
             ));
         }
         let files = match &resources.network {

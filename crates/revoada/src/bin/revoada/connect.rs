@@ -48,8 +48,8 @@ const FAILURES_SHOWN_MAX: usize = 8;
 
 /// The hint for a cluster without a leader.
 const WITHOUT_QUORUM: &str = "\
-    the cluster has no quorum: start the voters that `revoada status` shows as down. Reads with --stale still work; if \
-    the cluster has users, only on a node's control socket. If the voters are permanently down, see `revoada recover --help`";
+    the cluster has no quorum: start the voters that `revoada status` shows as down. `revoada get --stale` still works; \
+    if the cluster has users, only on a node's control socket. If the voters are permanently down, see `revoada recover --help`";
 
 /// A cluster that `up` made.
 pub struct FoundLocalCluster {
