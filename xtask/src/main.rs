@@ -48,8 +48,8 @@ usage: cargo xtask COMMAND
       Benchmarks the profile `dist` and updates docs/benchmarks.md. --quick
       shortens the runs and saves nothing. PART is writes, five, drills,
       resources, costs, ingress, steady, kubernetes, network, volumes,
-      floating, failover, daily, simulation or build (default: all, then
-      `bench etcd`).
+      floating, failover, idle, daily, simulation, package or build (default:
+      all, then `bench etcd`).
   bench etcd [--rounds N] [--only PREFIX]… [--quick] [-o json]
       Compares three revoada nodes with three etcd members. --only selects the
       cases whose names start with PREFIX, such as put-256.

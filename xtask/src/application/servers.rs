@@ -6,6 +6,8 @@ use std::process::Command;
 use anyhow::{Context, Result};
 use test_machines::{Debian, Machine, SystemdMachine, Wire, output_of};
 
+use crate::test::tools::{self, SystemTool};
+
 /// Debian 12 with all that the tutorial installs.
 pub const DEBIAN_WITH_PODMAN: Debian = Debian {
     name: "debian-podman",
@@ -26,6 +28,12 @@ printf '%s\n' '[containers]' 'default_ulimits=["nofile=1024:1024","nproc=4096:40
 const DIAGNOSIS: &str = "exec 2>&1; set +e
 for words in status doctor 'ps -a' 'volume list' events; do echo \"\\$ revoada $words\"; timeout 60 revoada $words | tail -n 30; done
 journalctl --no-pager --output cat --lines 30 --identifier revoada; true";
+
+/// Installs what servers in namespaces need, and returns what this machine still lacks for them.
+pub fn reason_not_to_boot() -> Option<String> {
+    tools::install_missing(&[SystemTool::new("debootstrap", "debootstrap")]);
+    SystemdMachine::reason_not_to_boot(&DEBIAN_WITH_PODMAN)
+}
 
 /// Boots a server in namespaces, with podman.
 pub fn boot_in_namespaces<'a>(wire: &'a Wire, number: usize, below: &Path) -> Result<SystemdMachine<'a>> {

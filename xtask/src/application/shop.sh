@@ -8,7 +8,7 @@ set -eu
 out=$1 image=$1/shop-image
 mkdir -p "$image/bin" "$image/www/cgi-bin" "$image/data" "$image/tmp"
 cp "$(command -v busybox)" /usr/bin/sqlite3 "$image/bin/"
-for program in sh httpd wget head; do ln -s busybox "$image/bin/$program"; done
+for program in sh httpd wget head sleep; do ln -s busybox "$image/bin/$program"; done
 for library in $(ldd /usr/bin/sqlite3 | grep -o '/[^ ]*'); do cp -L --parents "$library" "$image/"; done
 
 cat >"$image/www/answer" <<'END'

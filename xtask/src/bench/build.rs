@@ -23,10 +23,22 @@ pub fn measure(bench: &BenchmarkRun) -> Result<Vec<BenchmarkRow>> {
     let program = built.map(fs::metadata);
     remove()?;
     let bytes = program.context("the clean build failed")??.len();
-    let row = |name, measured| BenchmarkRow::new(name, PromisedBound::None, measured, "cargo xtask bench build");
+    let row = |name, goal, measured| BenchmarkRow::new(name, goal, measured, "cargo xtask bench build");
     Ok(vec![
-        row("first release build, min", took.as_secs_f64() / 60.0),
-        row("first release build: processor time, min", cpu_us / 60e6),
-        row("the program with function names, MB", bytes as f64 / 1e6),
+        row(
+            "first release build, min",
+            PromisedBound::None,
+            took.as_secs_f64() / 60.0,
+        ),
+        row(
+            "first release build: processor time, min",
+            PromisedBound::AtMost(30.0),
+            cpu_us / 60e6,
+        ),
+        row(
+            "the program with function names, MB",
+            PromisedBound::None,
+            bytes as f64 / 1e6,
+        ),
     ])
 }

@@ -15,9 +15,8 @@ use test_machines::{Machine as _, SystemdMachine, Wire};
 
 use super::page::PromisedBound::{self, AtMost};
 use super::{BenchmarkRow, BenchmarkRun};
-use crate::application::servers::{self, DEBIAN_WITH_PODMAN, shell};
+use crate::application::servers::{self, shell};
 use crate::application::{EntryWriter, FLOATING_ADDRESS, WriterPace, guestbook};
-use crate::test::tools::{self, SystemTool};
 
 const COMMAND: &str = "cargo xtask bench failover";
 
@@ -64,8 +63,7 @@ struct MeasuredFailover {
 }
 
 pub fn measure(bench: &BenchmarkRun) -> Result<Vec<BenchmarkRow>> {
-    tools::install_missing(&[SystemTool::new("debootstrap", "debootstrap")]);
-    if let Some(reason) = SystemdMachine::reason_not_to_boot(&DEBIAN_WITH_PODMAN) {
+    if let Some(reason) = servers::reason_not_to_boot() {
         bail!("it {reason}");
     }
     let wire = Arc::new(Wire::new()?);

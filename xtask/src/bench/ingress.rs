@@ -54,7 +54,7 @@ struct Sample {
 }
 
 pub fn measure(bench: &BenchmarkRun) -> Result<Vec<BenchmarkRow>> {
-    let (rounds, seconds) = bench.size.proxy_turns;
+    let (rounds, seconds) = bench.size.turns;
     let h2load = peers::debian_files(&H2LOAD_PACKAGES)?;
     let setup = ProxySetup::new(
         &bench.binary,

@@ -9,9 +9,11 @@ mod daily;
 pub mod etcd;
 mod failover;
 mod floating;
+mod idle;
 mod ingress;
 mod kubernetes;
 mod network;
+mod package;
 mod page;
 mod process;
 mod results;
@@ -43,11 +45,14 @@ struct BenchmarkSize {
     resources: &'static str,
     steady_seconds: &'static str,
     seeds: &'static str,
-    /// The rounds of the proxies' comparison, and the seconds of each load.
-    proxy_turns: (usize, &'static str),
+    /// The rounds of a comparison of proxies or programs, and the seconds of each load.
+    turns: (usize, &'static str),
     /// The sizes of the projects of daily work, and the runs of each command.
     daily_services: &'static [usize],
     daily_rounds: usize,
+    /// The containers on idle servers, and the duration of each measurement there.
+    idle_containers: usize,
+    idle_span: Duration,
 }
 
 const FULL: BenchmarkSize = BenchmarkSize {
@@ -56,9 +61,11 @@ const FULL: BenchmarkSize = BenchmarkSize {
     resources: "100000",
     steady_seconds: "600",
     seeds: "200",
-    proxy_turns: (5, "5"),
+    turns: (5, "5"),
     daily_services: &[5, 200],
     daily_rounds: 7,
+    idle_containers: 100,
+    idle_span: Duration::from_mins(1),
 };
 const QUICK: BenchmarkSize = BenchmarkSize {
     seconds: "3",
@@ -66,9 +73,11 @@ const QUICK: BenchmarkSize = BenchmarkSize {
     resources: "5000",
     steady_seconds: "10",
     seeds: "20",
-    proxy_turns: (1, "2"),
+    turns: (1, "2"),
     daily_services: &[2],
     daily_rounds: 1,
+    idle_containers: 6,
+    idle_span: Duration::from_secs(5),
 };
 
 type BenchmarkPart = fn(&BenchmarkRun) -> Result<Vec<BenchmarkRow>>;
@@ -86,8 +95,10 @@ const PARTS: &[(&str, BenchmarkPart)] = &[
     ("volumes", volumes::measure),
     ("floating", floating::measure),
     ("failover", failover::measure),
+    ("idle", idle::measure),
     (daily::PART, daily::measure),
     ("simulation", simulation),
+    ("package", package::measure),
     ("build", build::measure),
 ];
 

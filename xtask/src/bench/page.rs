@@ -1,4 +1,4 @@
-//! docs/benchmarks.md: one row for each figure, with its goal and method, rendered from the kept results.
+//! docs/benchmarks.md: its tables are rendered from the kept results, and its text is written by hand.
 
 use std::fmt;
 
@@ -89,144 +89,94 @@ impl fmt::Display for BenchmarkRow {
     }
 }
 
-const HEAD: &str = r#"# Benchmarks
-
-```console needs="a clone of this repository"
-$ cargo xtask bench --quick drills      # tries one part, and changes nothing
-```
-
-Without arguments, the command measures the first three tables and writes this page.
-
-All nodes and their clients share one machine. A figure in bold misses its goal. [benchmarks.json](benchmarks.json) has each
-figure's day and exact command, and many more figures that have no goal. Figures of different days may come from different
-machines.
-
-The command measures `cargo build --profile dist`, or the program that `REVOADA_BIN` names; build time and size are those of
-`cargo build --release`. Figures up to 0.7.0 are of the release build of that time, which had link-time optimization.
-
-The [packages](install.md) use `dist` with musl. They serve 0.90 (0.86 to 1.05) times the puts of `cargo build --release`, and
-0.82 (0.80 to 1.00) times its gets. These are medians of five rounds in turns, on three nodes, of
-`revoada bench put --size 1024 --seconds 4 --clients 256 --connections 16` and the same with `get`. In a profile, musl's
-`memcmp` takes 11 % of the nodes' processor time, and glibc's 3 to 4 %. The allocator is the same in both.
-
-"#;
-const OWN_HEAD: &str = "\
-## revoada
-
-The commands ran on a new cluster of the topology that the figure names, and drills on `cluster-3m-nw` with five nodes. For
-Kubernetes, five machines are imitated by network, file and process namespaces. One of them loses power, twenty times,
-while a client writes every 100 ms.
-
-| figure | goal | measured | method |
-|---|---|---|---|
-";
-const DAILY_HEAD: &str = "
-## Daily work
-
-One machine runs a Compose project with Docker, first by a cluster of one node and then by Docker Compose 5. Every fifth service has an
-empty volume, and each has written 1,000 lines. A time is the median of seven runs of the whole command. A command on the server uses
-the control socket. HTTPS goes through loopback, so a real network adds its round trips. The project sets `update_config.monitor`
-to 1 ms, because Docker Compose does not watch a new container. `cargo xtask bench daily` measures this table, and needs root.
-
-";
-const NOT_MEASURED: &str = "No figures are recorded yet.\n";
-const COMPARED_HEAD: &str = "
-## Compared with etcd
-
-Three nodes of revoada and three of etcd 3.6, all new, take turns on the same machine and disk. etcd's own load generator
-asks the leader of each. The ratio is revoada's figure divided by etcd's of the same round: the median of all rounds, with the
-lowest and the highest. Cheap clients only count the answers: etcd's load generator uses more processor time than the server
-that it asks. `cargo xtask bench etcd --only CASE` measures one case.
-
-| figure | goal | ratio | revoada | etcd | case |
-|---|---|---|---|---|---|
-";
-const COMPARED_TAIL: &str = "
-The leader answers lease keep-alives from memory, if a majority has confirmed it within the last 20 ms.
-";
-const LONG_TESTS_HEAD: &str = "
-## Jobs, content and the web page
-
-With `RUST_TEST_NOCAPTURE=1`, long tests print these figures, here on two cores; `REVOADA_BIN` selects the packaged
-program. They are copied into benchmarks.json without samples, dated by commit. `cargo xtask bench` keeps them.
-A range is bold if one of its runs misses the goal.
-
-| figure | goal | measured | method | command |
-|---|---|---|---|---|
-";
-const VOLUMES: &str = "
-## Volumes and backups
-
-These figures come from few runs on one machine with two cores. `cargo xtask bench` does not measure them.
-
-| figure | measured | method |
-|---|---|---|
-| `revoada backup now`, time relative to `restic backup` | 1.25 (1.17–1.62) | an idle volume with 1,024 files of 1 MiB, into an empty folder; median of four runs in turns |
-| `revoada volume move`, s | 3.2 | 1,024 files of 1 MiB; median of three runs, in turns with the next row |
-| `tar` through `socat` with TLS, and a sync, s | 3.4 | the same files |
-
-The nodes needed no more memory for a move of 10 GiB than for one of 1 GiB.
-";
+/// The path of the page from the root of the repository.
+pub const PAGE: &str = "docs/benchmarks.md";
 
 /// The longest command that the page shows; for a longer one it names the part of the benchmark.
 const COMMAND_MAX: usize = 80;
 
-/// The path of the page from the root of the repository.
-pub const PAGE: &str = "docs/benchmarks.md";
-
-/// Renders the page from the results.
-pub fn render(results: &Value) -> String {
-    let run = |name: &str| cell(&results["newest_run"][name]);
-    let machine = format!(
-        "The newest figures are of {}: {} cores of {}, {}, {}, commit {}.\n\n",
-        run("day"),
-        run("cores"),
-        run("processor"),
-        run("kernel"),
-        run("rustc").split(" (").next().unwrap_or_default(),
-        run("commit"),
-    );
-    let own = shown(&results[OWN], "part").filter(|entry| entry["part"] != daily::PART);
-    let own = own.map(|entry| {
-        let method = match entry["command"].as_str() {
-            Some(command) if command.len() <= COMMAND_MAX => command.to_owned(),
-            _ => format!("cargo xtask bench {}", cell(&entry["part"])),
+/// Replaces each paragraph of the page that begins with `<!-- figures: NAMES -->`. The names are parts of the benchmark,
+/// one of the other lists of the results, or `machine`.
+pub fn render(page: &str, results: &Value) -> String {
+    let paragraphs = page.trim_end().split("\n\n").map(|paragraph| {
+        let marker = paragraph.lines().next().unwrap_or_default();
+        let names = marker.strip_prefix("<!-- figures: ");
+        let figures = match names.and_then(|rest| rest.strip_suffix(" -->")) {
+            None => return paragraph.to_owned(),
+            Some("machine") => machine(&results["newest_run"]),
+            Some(COMPARED) => compared_table(entries(&results[COMPARED])),
+            Some(LONG_TESTS) => long_tests_table(entries(&results[LONG_TESTS])),
+            Some(daily::PART) => daily_table(&of_parts(results, daily::PART)),
+            Some(parts) => own_table(&of_parts(results, parts)),
         };
-        let measured = marked(entry, cell(&entry["measured"]));
-        format!(
-            "| {} | {} | {measured} | `{method}` |\n",
-            cell(&entry["figure"]),
-            cell(&entry["goal"])
-        )
+        format!("{marker}\n{}", figures.trim_end())
     });
-    let compared = shown(&results[COMPARED], "case").map(|entry| {
+    paragraphs.collect::<Vec<_>>().join("\n\n") + "\n"
+}
+
+fn entries(list: &Value) -> &[Value] {
+    list.as_array().map_or(&[], Vec::as_slice)
+}
+
+/// Returns the figures of the parts that `names` lists, in that order.
+fn of_parts<'a>(results: &'a Value, names: &str) -> Vec<&'a Value> {
+    let of_part = |name| entries(&results[OWN]).iter().filter(move |entry| entry["part"] == name);
+    names.split(' ').flat_map(of_part).collect()
+}
+
+fn machine(run: &Value) -> String {
+    let [day, cores, processor, kernel, rustc, commit] =
+        ["day", "cores", "processor", "kernel", "rustc", "commit"].map(|name| cell(&run[name]));
+    let rustc = rustc.split(" (").next().unwrap_or_default();
+    format!("The newest figures are of {day}: {cores} cores of {processor}, {kernel}, {rustc}, commit {commit}.")
+}
+
+/// Returns a row for each figure. The column of methods is left out if it would only name the parts.
+fn own_table(entries: &[&Value]) -> String {
+    let of_part = |entry: &Value| format!("cargo xtask bench {}", cell(&entry["part"]));
+    let has_methods = entries.iter().any(|entry| entry["command"] != of_part(entry));
+    let row = |entry: &&Value| {
+        let [figure, goal, measured, command] =
+            ["figure", "goal", "measured", "command"].map(|name| cell(&entry[name]));
+        let cells = format!("| {figure} | {goal} | {} |", marked(entry, measured));
+        match has_methods {
+            false => format!("{cells}\n"),
+            true if command.len() <= COMMAND_MAX => format!("{cells} `{command}` |\n"),
+            true => format!("{cells} `{}` |\n", of_part(entry)),
+        }
+    };
+    let head = match has_methods {
+        true => "| figure | goal | measured | method |\n|---|---|---|---|\n",
+        false => "| figure | goal | measured |\n|---|---|---|\n",
+    };
+    head.to_owned() + &entries.iter().map(row).collect::<String>()
+}
+
+/// Returns a row for each figure that has a goal, and for the first one of each case that has no goal at all.
+fn compared_table(entries: &[Value]) -> String {
+    let has_goal = |entry: &Value| entry["goal"] != "";
+    let is_shown = |entry: &&Value| {
+        let mut siblings = entries.iter().filter(|other| other["case"] == entry["case"]);
+        has_goal(entry) || siblings.clone().next() == Some(entry) && !siblings.any(has_goal)
+    };
+    let row = |entry: &Value| {
         let [median, min, max] = ["median", "min", "max"].map(|name| fixed(&entry["ratio"][name]));
         let ratio = marked(entry, median);
         let [figure, goal, ours, etcds, case] =
             ["figure", "goal", "revoada", "etcd", "case"].map(|name| cell(&entry[name]));
         format!("| {figure} | {goal} | {ratio} ({min}–{max}) | {ours} | {etcds} | `{case}` |\n")
-    });
-    let (own, compared) = (own.collect::<String>(), compared.collect::<String>());
-    let long_tests = results[LONG_TESTS].as_array().into_iter().flatten();
-    let long_tests: String = long_tests.map(long_test_row).collect();
-    let daily = daily_table(&results[OWN]);
-    format!(
-        "{HEAD}{machine}{OWN_HEAD}{own}{DAILY_HEAD}{daily}{COMPARED_HEAD}{compared}{COMPARED_TAIL}{LONG_TESTS_HEAD}{long_tests}{VOLUMES}"
-    )
+    };
+    let rows: String = entries.iter().filter(is_shown).map(row).collect();
+    format!("| figure | goal | ratio | revoada | etcd | case |\n|---|---|---|---|---|---|\n{rows}")
 }
 
 /// Returns a row for each command and size, with a column for each way to run it.
-fn daily_table(list: &Value) -> String {
-    let entries = list.as_array().into_iter().flatten();
-    let entries: Vec<&Value> = entries.filter(|entry| entry["part"] == daily::PART).collect();
+fn daily_table(entries: &[&Value]) -> String {
     let figures = entries
         .iter()
         .filter_map(|entry| entry["figure"].as_str()?.rsplit_once(": "));
     let mut commands: Vec<&str> = figures.map(|(command, _)| command).collect();
     commands.dedup();
-    if commands.is_empty() {
-        return NOT_MEASURED.to_owned();
-    }
     let row = |command: &&str| {
         let cells = daily::WAYS.map(|way| {
             let entry = entries
@@ -248,20 +198,14 @@ fn daily_table(list: &Value) -> String {
     )
 }
 
-fn long_test_row(entry: &Value) -> String {
-    let [figure, goal, method, command] = ["figure", "goal", "method", "command"].map(|name| cell(&entry[name]));
-    let measured = marked(entry, cell(&entry["measured"]));
-    format!("| {figure} | {goal} | {measured} | {method} | `{command}` |\n")
-}
-
-/// The figures that have a goal, those of the build, and the first one of each other group that has no goal at all.
-fn shown<'a>(list: &'a Value, group: &'a str) -> impl Iterator<Item = &'a Value> {
-    let entries = list.as_array().map_or(&[][..], Vec::as_slice);
-    let has_goal = |entry: &Value| entry["goal"] != "";
-    entries.iter().filter(move |entry| {
-        let mut siblings = entries.iter().filter(|other| other[group] == entry[group]);
-        has_goal(entry) || entry[group] == "build" || siblings.clone().next() == Some(entry) && !siblings.any(has_goal)
-    })
+fn long_tests_table(entries: &[Value]) -> String {
+    let row = |entry: &Value| {
+        let [figure, goal, method, command] = ["figure", "goal", "method", "command"].map(|name| cell(&entry[name]));
+        let measured = marked(entry, cell(&entry["measured"]));
+        format!("| {figure} | {goal} | {measured} | {method} | `{command}` |\n")
+    };
+    let rows: String = entries.iter().map(row).collect();
+    format!("| figure | goal | measured | method | command |\n|---|---|---|---|---|\n{rows}")
 }
 
 /// Bold, if the figure misses its goal.
@@ -335,22 +279,44 @@ mod tests {
                 1.5
             ),
         ]);
-        let page = render(&json!({ OWN: list }));
+        let page = render("<!-- figures: daily -->", &json!({ OWN: list }));
         let rows: Vec<&str> = page.lines().filter(|line| line.contains("`ps`")).collect();
         assert_eq!(rows, ["| 5 services, `ps` | 30 |  | 20 | **1.5** (goal: ≤ 1) |"]);
     }
 
     #[test]
-    fn a_group_shows_its_goals_or_else_its_first_figure() {
-        let entry = |part: &str, figure: &str, goal: &str, reached: bool| json!({"part": part, "figure": figure, "goal": goal, "reached": reached, "measured": 1500, "command": "x y"});
-        let list = json!([
-            entry("a", "a1", "", true),
-            entry("a", "a2", "≤ 2", false),
-            entry("b", "b1", "", true),
-            entry("b", "b2", "", true),
+    fn only_marked_paragraphs_change_and_they_have_the_figures_of_their_parts() {
+        let entry = |part, command| BenchmarkRow::new(part, PromisedBound::AtMost(2.0), 1500.0, command).entry(part);
+        let list = json!([entry("a", "x y"), entry("b", "cargo xtask bench b"), entry("c", "x y")]);
+        let page = "Text.\n\n<!-- figures: b -->\n| old |\n\n| kept |\n\n<!-- figures: a -->\n";
+        let expected = "\
+Text.
+
+<!-- figures: b -->
+| figure | goal | measured |
+|---|---|---|
+| b | ≤ 2 | **1,500** |
+
+| kept |
+
+<!-- figures: a -->
+| figure | goal | measured | method |
+|---|---|---|---|
+| a | ≤ 2 | **1,500** | `x y` |
+";
+        assert_eq!(render(page, &json!({ OWN: list })), expected);
+    }
+
+    #[test]
+    fn a_case_of_etcd_shows_its_goals_or_else_its_first_figure() {
+        let entry = |case: &str, figure: &str, goal: &str| json!({"case": case, "figure": figure, "goal": goal});
+        let table = compared_table(&[
+            entry("a", "a1", ""),
+            entry("a", "a2", "≤ 2"),
+            entry("b", "b1", ""),
+            entry("b", "b2", ""),
         ]);
-        let page = render(&json!({ OWN: list }));
-        let rows: Vec<&str> = page.lines().filter(|line| line.contains("1,500")).collect();
-        assert_eq!(rows, ["| a2 | ≤ 2 | **1,500** | `x y` |", "| b1 |  | 1,500 | `x y` |"]);
+        let figures = table.lines().skip(2).filter_map(|line| line.split(' ').nth(1));
+        assert_eq!(figures.collect::<Vec<_>>(), ["a2", "b1"]);
     }
 }

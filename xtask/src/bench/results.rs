@@ -1,6 +1,6 @@
 //! docs/benchmarks.json: every figure as it was last measured, with its day and command.
 //!
-//! The page docs/benchmarks.md is rendered from it. Rejected: reading the last figures from the page, which then has to
+//! The tables of docs/benchmarks.md are rendered from it. Rejected: reading the last figures from the page, which then has to
 //! show all of them, and loses what it rounds.
 
 use std::fs;
@@ -50,7 +50,8 @@ pub fn keep(parts: &[MeasuredPart], compared: &[RatioLine]) -> Result<PathBuf> {
     merge(&mut results[COMPARED], compared.iter().map(|line| dated(line.entry())));
     fs::write(&file, written(&results)).with_context(|| format!("cannot write {RESULTS}"))?;
     let page = cargo::root().join(page::PAGE);
-    fs::write(&page, page::render(&results)).with_context(|| format!("cannot write {}", page.display()))?;
+    let text = fs::read_to_string(&page).with_context(|| format!("cannot read {}", page::PAGE))?;
+    fs::write(&page, page::render(&text, &results)).with_context(|| format!("cannot write {}", page::PAGE))?;
     Ok(page)
 }
 
@@ -126,10 +127,11 @@ mod tests {
         let results: Value = serde_json::from_str(&text).unwrap();
         assert_eq!(written(&results), text);
         let file = cargo::root().join(page::PAGE);
+        let rendered = page::render(&fs::read_to_string(&file).unwrap(), &results);
         if std::env::var_os("UPDATE_EXPECT").is_some() {
-            fs::write(&file, page::render(&results)).unwrap();
+            fs::write(&file, &rendered).unwrap();
         }
-        let is_same = fs::read_to_string(file).unwrap() == page::render(&results);
+        let is_same = fs::read_to_string(file).unwrap() == rendered;
         assert!(is_same, "run this test once with UPDATE_EXPECT=1");
     }
 }

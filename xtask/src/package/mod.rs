@@ -3,7 +3,7 @@
 //! The same commit gives the same bytes in any folder: every time is the commit's, and the program has no path of this
 //! machine. The content is what `revoada install` writes. The program in `xtask/package-writer` makes the archives.
 
-mod program;
+pub mod program;
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -13,10 +13,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::json;
-use test_machines::SystemdMachine;
 
-use crate::application::servers::DEBIAN_WITH_PODMAN;
-use crate::test::tools::{self, SystemTool};
+use crate::application::servers;
 use crate::{cargo, faults, peers, test};
 
 const TEST: &str = "soak::real_processes_under_load_survive_random_faults";
@@ -93,8 +91,7 @@ pub fn run(plan: &SoakTestPlan) -> Result<bool> {
 }
 
 fn soak_application(plan: &SoakTestPlan) -> Result<()> {
-    tools::install_missing(&[SystemTool::new("debootstrap", "debootstrap")]);
-    if let Some(reason) = SystemdMachine::reason_not_to_boot(&DEBIAN_WITH_PODMAN) {
+    if let Some(reason) = servers::reason_not_to_boot() {
         bail!("the soak cannot run here: {reason}");
     }
     let target = cargo::target()?;

@@ -14,8 +14,7 @@ use test_machines::{Machine as _, SystemdMachine, Wire, wait_until};
 
 use super::report::{NotRun, TestRunReport};
 use super::step;
-use super::tools::{self, SystemTool};
-use crate::application::servers::{self, DEBIAN_WITH_PODMAN, node_name, shell};
+use crate::application::servers::{self, node_name, shell};
 use crate::application::{WriterPace, shop};
 use crate::docs;
 
@@ -66,8 +65,7 @@ pub fn check(report: &mut TestRunReport, program: &Path, target: &Path) -> Resul
     if !report.wants(STEP) {
         return Ok(());
     }
-    tools::install_missing(&[SystemTool::new("debootstrap", "debootstrap")]);
-    if let Some(reason) = SystemdMachine::reason_not_to_boot(&DEBIAN_WITH_PODMAN) {
+    if let Some(reason) = servers::reason_not_to_boot() {
         report.not_run.push(NotRun::new(STEP, reason));
         return Ok(());
     }

@@ -9,8 +9,7 @@ use test_machines::{Machine as _, SystemdMachine, Wire};
 
 use super::report::{NotRun, TestRunReport};
 use super::step;
-use super::tools::{self, SystemTool};
-use crate::application::servers::{self, DEBIAN_WITH_PODMAN};
+use crate::application::servers;
 use crate::application::{FLOATING_ADDRESS, WriterPace, guestbook};
 use crate::docs::{self, PageCommand};
 
@@ -33,8 +32,7 @@ pub fn check(report: &mut TestRunReport, program: &Path, target: &Path) -> Resul
     if !report.wants(STEP) {
         return Ok(());
     }
-    tools::install_missing(&[SystemTool::new("debootstrap", "debootstrap")]);
-    if let Some(reason) = SystemdMachine::reason_not_to_boot(&DEBIAN_WITH_PODMAN) {
+    if let Some(reason) = servers::reason_not_to_boot() {
         report.not_run.push(NotRun::new(STEP, reason));
         return Ok(());
     }
