@@ -34,8 +34,8 @@ use crate::tables::{HolderStatus, PROXY};
 
 /// The shortest time between two checks of the ports. It grows with the time since a task's start.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(40);
-/// The longest time between two checks of the ports.
-const POLL_INTERVAL_MAX: Duration = Duration::from_secs(2);
+/// The longest time between two checks of the ports. Each heartbeat causes a check before that, so an idle holder wakes only for those.
+const POLL_INTERVAL_MAX: Duration = HEARTBEAT_INTERVAL.saturating_add(Duration::from_secs(1));
 /// Time without an agent after which the holder exits and frees the ports. The supervisors have stopped the tasks by then.
 const ORPHAN_TIME: Duration = TASKS_OUTLIVE_NODE.saturating_add(HEARTBEAT_INTERVAL);
 
@@ -176,11 +176,10 @@ impl NetworkHolder {
 
     fn keep_alive(&self, mut stream: UnixStream, reports: bool) -> io::Result<()> {
         let (start, mut reported) = (Instant::now(), None);
-        let mut next_check = start;
         // Without the kernel's socket diagnostics, each check costs milliseconds.
         let interval_min = listening_addresses().map_or(POLL_INTERVAL_MAX, |_| POLL_INTERVAL_MIN);
         loop {
-            if reports && Instant::now() >= next_check {
+            if reports {
                 let listening = listening_ports();
                 let ports: Vec<u16> = listening.keys().copied().take(PORTS_MAX).collect();
                 *self.listening.lock() = listening;
@@ -188,11 +187,8 @@ impl NetworkHolder {
                     stream.write_all(&line_of(&ports)?)?;
                     reported = Some(ports);
                 }
-                next_check = Instant::now() + (start.elapsed() / 50).clamp(interval_min, POLL_INTERVAL_MAX);
+                stream.set_read_timeout(Some((start.elapsed() / 50).clamp(interval_min, POLL_INTERVAL_MAX)))?;
             }
-            let until_check = next_check.saturating_duration_since(Instant::now());
-            let wait = if reports { until_check } else { HEARTBEAT_INTERVAL };
-            stream.set_read_timeout(Some(wait.max(Duration::from_millis(1))))?;
             // The connection of a frozen agent stays open, so only a heartbeat shows life.
             match stream.read(&mut [0]) {
                 Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {}

@@ -10,6 +10,7 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::Duration;
 
+use revoada_net::polling::next_poll;
 use revoada_system::helper;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, Interest};
@@ -103,11 +104,9 @@ impl HolderAnswer {
     pub async fn ports(&mut self) -> io::Result<Vec<u16>> {
         loop {
             self.rest.get_mut().write_all(b"\n").await?;
-            if tokio::time::timeout(HEARTBEAT_INTERVAL, self.rest.fill_buf())
-                .await
-                .is_ok()
-            {
-                break;
+            tokio::select! {
+                _ = self.rest.fill_buf() => break,
+                () = next_poll(HEARTBEAT_INTERVAL) => {}
             }
         }
         Ok(serde_json::from_slice(self.line().await?.as_bytes())?)

@@ -39,7 +39,7 @@ use crate::supervisor::protocol::{
 use crate::supervisor::{guard, halt};
 use crate::{process_table, signals};
 
-/// The interval at which the agent sends a supervisor a heartbeat.
+/// The interval at which the agent sends a supervisor a heartbeat. All get theirs at the same time, so the node wakes once.
 const HEARTBEAT_INTERVAL_MS: u64 = 2_000;
 /// Time after a supervisor should have killed its task at which the agent does that itself.
 const OVERDUE_MS: u64 = 1_000;
@@ -308,7 +308,7 @@ impl TaskRunner {
             let terms = self.terms(&changes.borrow_and_update());
             if terms != sent || boot_time_ms() >= repeat_at_ms {
                 monitor.send_terms(&terms);
-                (sent, repeat_at_ms) = (terms, boot_time_ms() + HEARTBEAT_INTERVAL_MS);
+                (sent, repeat_at_ms) = (terms, (boot_time_ms() + 1).next_multiple_of(HEARTBEAT_INTERVAL_MS));
             }
             self.of.board.send_if_modified(|board| {
                 for name in board.live_mut(&self.name).signals.drain(..) {
