@@ -275,6 +275,8 @@ impl ApplyProgress<'_> {
         let watch = RolloutWatch {
             revision: Some(submitted.result.revision),
             is_unchanged: submitted.is_same_version,
+            // The same command may apply a Secret that the job uses.
+            keeps_secrets: false,
             timeout: arguments.timeout,
         };
         self.rollouts.push((job.named.clone(), watch));
@@ -292,6 +294,7 @@ impl ApplyProgress<'_> {
             let watch = RolloutWatch {
                 revision: None,
                 is_unchanged: one.action == ApplyAction::Unchanged,
+                keeps_secrets: false,
                 timeout,
             };
             self.rollouts.push((NamedJob::new(&name, Some(&one.namespace)), watch));

@@ -182,6 +182,7 @@ pub async fn run(context: &CommandContext, arguments: &DeployArguments) -> Comma
     let watch = RolloutWatch {
         revision: Some(submitted.result.revision),
         is_unchanged: submitted.is_same_version,
+        keeps_secrets: !submitted.has_new_secrets,
         timeout: arguments.timeout,
     };
     let RolloutOutcome { version, failure } = rollout::watch(context, &named, watch).await?;

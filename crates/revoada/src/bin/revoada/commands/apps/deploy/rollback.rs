@@ -96,6 +96,7 @@ impl EarlierState {
                 let watch = RolloutWatch {
                     revision: None,
                     is_unchanged: earlier == failed,
+                    keeps_secrets: false,
                     ..watch
                 };
                 let again = rollout::watch(context, job, watch).await?.failure;

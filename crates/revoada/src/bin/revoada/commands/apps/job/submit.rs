@@ -42,6 +42,8 @@ pub struct SubmittedJob {
     pub details: Map<String, Value>,
     /// The job has no new version, although its secrets may have changed.
     pub is_same_version: bool,
+    /// The submission has written a secret.
+    pub has_new_secrets: bool,
 }
 
 /// Submits a job, or only plans it; and prints its warnings, and the reasons why parts of it have no node.
@@ -65,11 +67,13 @@ pub async fn submit(
         ))
         .await;
     }
+    let mut new_secrets = Vec::new();
     let (answer, action) = match dry_run {
         true => plan(context, prepared, if_revision).await?,
         false => {
             let if_revision = Box::pin(fill_volumes(context, prepared, if_revision)).await?;
-            register(context, prepared, if_revision).await?
+            new_secrets = changed_secrets(context, prepared).await?;
+            register(context, prepared, &new_secrets, if_revision).await?
         }
     };
     let failed = if dry_run {
@@ -129,6 +133,7 @@ pub async fn submit(
         result,
         details,
         is_same_version: answer.changed == "unchanged",
+        has_new_secrets: !new_secrets.is_empty(),
     })
 }
 
@@ -303,9 +308,11 @@ pub fn expect_revision(expected: Option<u64>, found: u64) -> Result<(), CliError
     }
 }
 
+/// Stores a job, and the secrets with the `changed` paths.
 async fn register(
     context: &CommandContext,
     prepared: &PreparedJob,
+    changed: &[&str],
     if_revision: Option<u64>,
 ) -> Result<(JobChange, ApplyAction), CliError> {
     let named = &prepared.named;
@@ -313,12 +320,11 @@ async fn register(
         true => named.find(context).await?,
         false => None,
     };
-    let changed = changed_secrets(context, prepared).await?;
     // A new version must find its new secrets, and one that is refused must change none. A new job waits for its variables,
     // whose namespace may not exist before it.
     if former.is_some() && !changed.is_empty() {
         plan(context, prepared, if_revision).await?;
-        write_secrets(context, prepared, &changed).await?;
+        write_secrets(context, prepared, changed).await?;
     }
     let body = json!({
         "Job": prepared.job, "Submission": prepared.submission, "CreateNamespace": true,
@@ -333,7 +339,7 @@ async fn register(
             unused.retain(|path| !prepared.secrets.contains_key(path));
             delete_variables(context, named, &unused).await?;
         }
-        None => write_secrets(context, prepared, &changed).await.map_err(|error| {
+        None => write_secrets(context, prepared, changed).await.map_err(|error| {
             error.hint("the job is stored, and is waiting for its secrets: run the same command again")
         })?,
     }

@@ -1,7 +1,8 @@
 //! Decides whether a rollout is over, from one look at the cluster after another.
 //!
 //! A successful deployment is not enough. Global services and batch jobs have none, and the one of an unchanged job may be weeks
-//! old. So each replica also has to work, without a restart, while the command watches it.
+//! old. So each replica also has to work, without a restart, while the command watches it. The exception is one that its node has
+//! watched already, and that has never restarted.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -180,7 +181,8 @@ impl RolloutJudge {
             .is_some_and(|known| match known.condition {
                 ReplicaCondition::Finished => true,
                 ReplicaCondition::Working if !self.must_finish(&allocation.task_group) => {
-                    now - known.since >= Duration::from_nanos(MONITOR_NS)
+                    let has_passed = allocation.healthy() == Some(true) && known.restarts == 0;
+                    (has_passed && self.options.keeps_secrets) || now - known.since >= Duration::from_nanos(MONITOR_NS)
                 }
                 _ => false,
             })
@@ -359,6 +361,7 @@ mod tests {
             let job = json!({"ID": "shop", "TaskGroups": [{"Name": "web", "Count": 1, "Meta": meta}]});
             let options = RolloutWatch {
                 is_unchanged,
+                keeps_secrets: true,
                 ..RolloutWatch::default()
             };
             let now = Instant::now();
@@ -412,6 +415,19 @@ mod tests {
             [0, 4, 5].map(|second| recovered.at(second, &look)),
             ["Pending", "Pending", "Healthy"]
         );
+    }
+
+    #[test]
+    fn a_healthy_replica_is_watched_again_only_after_a_restart_or_for_a_new_secret() {
+        let first_verdict = |restarts, healthy, keeps_secrets| {
+            let mut bench = JudgeBench::new(true, &json!({}));
+            bench.0.options.keeps_secrets = keeps_secrets;
+            bench.at(0, &snapshot("successful", "running", restarts, healthy))
+        };
+        assert_eq!(first_verdict(0, Some(true), true), "Healthy");
+        assert_eq!(first_verdict(1, Some(true), true), "Pending");
+        assert_eq!(first_verdict(0, None, true), "Pending");
+        assert_eq!(first_verdict(0, Some(true), false), "Pending");
     }
 
     #[test]

@@ -21,7 +21,9 @@ use crate::connect::CommandContext;
 use crate::failure::CliError;
 use crate::output::{note, printable};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(400);
+/// The shortest and the longest pause between two looks. It grows with the time that the rollout has taken.
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(25);
+const POLL_INTERVAL_MAX: Duration = Duration::from_millis(400);
 /// Time for which the cluster may be unreachable, as during an election, before the command gives up.
 const OUTAGE_LIMIT: Duration = Duration::from_secs(60);
 
@@ -32,6 +34,8 @@ pub struct RolloutWatch {
     pub revision: Option<u64>,
     /// The version is older than the command, so only its present state counts.
     pub is_unchanged: bool,
+    /// The command has changed no secret, so a replica that its node has found healthy is not about to restart.
+    pub keeps_secrets: bool,
     /// The time after which the rollout counts as failed.
     pub timeout: Option<Duration>,
 }
@@ -133,7 +137,7 @@ async fn patiently<T>(read: impl AsyncFn() -> Result<T, CliError>) -> Result<T, 
     loop {
         match read().await {
             Err(error) if error.kind() == ErrorKind::Unavailable && Instant::now() < deadline => {
-                tokio::time::sleep(POLL_INTERVAL).await;
+                tokio::time::sleep(POLL_INTERVAL_MAX).await;
             }
             outcome => return outcome,
         }
@@ -162,7 +166,7 @@ async fn follow(context: &CommandContext, job: &NamedJob, options: RolloutWatch)
         }
         let failure = match verdict {
             RolloutVerdict::Pending => {
-                tokio::time::sleep(POLL_INTERVAL).await;
+                tokio::time::sleep((began.elapsed() / 20).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX)).await;
                 continue;
             }
             RolloutVerdict::Healthy => None,
