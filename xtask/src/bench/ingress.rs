@@ -30,7 +30,7 @@ const H2LOAD_PACKAGES: [&str; 5] = [
 /// The proxies of a round. The first one is compared with each of the others, whose goal follows.
 const PROXIES: [(Proxy, &str, PromisedBound); 6] = [
     (Proxy::Revoada { routes: 10 }, "revoada", PromisedBound::None),
-    (Proxy::Nginx, "nginx", PromisedBound::AtLeast(0.7)),
+    (Proxy::Nginx, "nginx", PromisedBound::AtLeast(1.0)),
     (Proxy::Caddy, "Caddy", PromisedBound::AtLeast(3.0)),
     (Proxy::Traefik, "Traefik", PromisedBound::AtLeast(3.0)),
     (Proxy::Revoada { routes: 1_000 }, "1,000 routes", PromisedBound::None),
