@@ -1,5 +1,6 @@
 //! HTTP towards clients: their connections, the checks of a request, and its way through a route.
 
+mod batched_stream;
 mod client;
 pub mod connection;
 mod head;

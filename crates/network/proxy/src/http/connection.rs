@@ -14,10 +14,11 @@ use hyper::service::Service;
 use hyper_util::rt::TokioIo;
 use revoada_net::byte_stream::ByteStream;
 use revoada_net::listener::ConnectionPlace;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufWriter};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::batched_stream::BatchedStream;
 use super::client::{ClientStream, HttpClient};
 use super::request;
 use super::streams::StreamExecutor;
@@ -57,11 +58,6 @@ pub async fn serve(
         return;
     };
     let client = Arc::new(HttpClient::new(state, caller, is_tls, place));
-    let stream = TokioIo::new(ClientStream {
-        stream,
-        activity: client.activity.clone(),
-        is_http1: !is_http2,
-    });
     if is_http2 {
         Box::pin(serve_http2(client, stream)).await;
     } else {
@@ -100,10 +96,6 @@ async fn open(
         is_http2 = secured.get_ref().1.alpn_protocol() == Some(b"h2");
         stream = Box::new(secured);
     }
-    if is_http2 {
-        // h2 writes each body by itself. The responses that are ready together share a record and a system call.
-        stream = Box::new(BufWriter::with_capacity(RECORD_BYTES, stream));
-    }
     Ok(OpenedStream { stream, is_http2 })
 }
 
@@ -119,7 +111,12 @@ impl Service<Request<Incoming>> for ClientService {
     }
 }
 
-async fn serve_http1(client: Arc<HttpClient>, stream: TokioIo<ClientStream>) {
+async fn serve_http1(client: Arc<HttpClient>, stream: Box<dyn ByteStream>) {
+    let stream = TokioIo::new(ClientStream {
+        stream,
+        activity: client.activity.clone(),
+        is_http1: true,
+    });
     let mut builder = http1::Builder::new();
     builder
         .preserve_header_case(true)
@@ -151,7 +148,13 @@ async fn serve_http1(client: Arc<HttpClient>, stream: TokioIo<ClientStream>) {
     drop(timeout(if has_upload { LINGER_TIME_MAX } else { LINGER_TIME }, linger).await);
 }
 
-async fn serve_http2(client: Arc<HttpClient>, stream: TokioIo<ClientStream>) {
+async fn serve_http2(client: Arc<HttpClient>, stream: Box<dyn ByteStream>) {
+    let batched = BatchedStream::new(stream, RECORD_BYTES);
+    let stream = TokioIo::new(ClientStream {
+        stream: Box::new(batched.clone()),
+        activity: client.activity.clone(),
+        is_http1: false,
+    });
     let mut builder = http2::Builder::new(StreamExecutor {
         pause: client.state.limits.pause,
     });
@@ -162,7 +165,8 @@ async fn serve_http2(client: Arc<HttpClient>, stream: TokioIo<ClientStream>) {
         .initial_stream_window_size(512 << 10)
         .initial_connection_window_size(2 << 20);
     let connection = pin!(builder.serve_connection(stream, ClientService(client.clone())));
-    watch(&client, connection, |connection| connection.graceful_shutdown(), true).await;
+    let watched = watch(&client, connection, |connection| connection.graceful_shutdown(), true);
+    drop(batched.drive(watched).await);
 }
 
 enum Ending {
