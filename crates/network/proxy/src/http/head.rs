@@ -15,6 +15,9 @@ use crate::headers::{remove_forwarded, remove_hop_by_hop, remove_spellings};
 use crate::ip_range::{IpRange, any_contains};
 use crate::middleware::redirect::scheme;
 
+/// Number of headers that the ingress adds to a request: `Host`, `X-Real-IP` and four of `X-Forwarded-*`.
+const ADDED_HEADERS: usize = 6;
+
 /// The reason for a response with the status 400.
 pub type Malformed = &'static str;
 
@@ -99,6 +102,7 @@ impl RequestHead {
             headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
             headers.insert(header::UPGRADE, protocol);
         }
+        headers.reserve(ADDED_HEADERS);
         let mut real_ip = Some(client.address.clone());
         if any_contains(trusted, peer) {
             head.client = client_behind(headers, peer, trusted);
