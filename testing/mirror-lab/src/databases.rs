@@ -119,12 +119,11 @@ impl Postgres {
     }
 }
 
-/// Returns SQLite's shell for the database in a folder.
+/// Returns SQLite's shell for the database in a folder. It has the default settings, under which a transaction commits by
+/// deleting its journal, without a sync.
 pub fn sqlite(folder: &Path) -> Command {
     let mut command = Command::new("sqlite3");
-    command
-        .args(["-batch", "-bail", "-cmd", "pragma synchronous = extra"])
-        .arg(folder.join(SQLITE_FILE));
+    command.args(["-batch", "-bail"]).arg(folder.join(SQLITE_FILE));
     command
 }
 
@@ -195,6 +194,14 @@ impl Ledger {
 impl Inserter {
     pub fn has_failed(&self) -> bool {
         self.thread.is_finished()
+    }
+
+    /// Kills the shell, and does not wait for it: it may be waiting for the volume.
+    pub fn kill(&self) -> Result<()> {
+        Ok(rustix::process::kill_process(
+            Pid::from_child(&self.process),
+            Signal::KILL,
+        )?)
     }
 
     pub fn stop(mut self) -> Result<()> {

@@ -83,7 +83,7 @@ impl Experiment {
                 .psql()
                 .args(["-c", TABLE, "-c", "create extension amcheck", "-c", "checkpoint"]),
         )?;
-        tools::run(sqlite(&data).args(["pragma journal_mode = wal", TABLE]))?;
+        tools::run(sqlite(&data).arg(TABLE))?;
         postgres.kill()
     }
 
@@ -133,10 +133,11 @@ impl Experiment {
         Ok(members)
     }
 
-    fn cut(&mut self, cut: Cut, clients: &[Inserter]) -> Result<()> {
+    fn cut(&mut self, cut: Cut, clients: &[Inserter; 2]) -> Result<()> {
         let (writer, other) = (self.writer, 1 - self.writer);
+        let [_, sqlite] = clients;
         match cut {
-            Cut::Writer => self.cluster.cut_power(writer),
+            Cut::Writer => self.cut_writer(sqlite),
             Cut::Copy => {
                 self.cluster.cut_power(other)?;
                 self.wait_for_commits(clients)?;
@@ -150,7 +151,7 @@ impl Experiment {
                 self.cluster.stop_node(writer);
                 self.cluster.break_disk(other)?;
                 thread::sleep(Duration::from_millis(100));
-                self.cluster.cut_power(writer)?;
+                self.cut_writer(sqlite)?;
                 self.cluster.cut_power(other)
             }
             Cut::WriterDuringResync => loop {
@@ -167,11 +168,19 @@ impl Experiment {
                     .wait_for("a resync", || is_joining() || self.cluster.members() == [0, 1])?;
                 thread::sleep(Duration::from_millis(insecure_random_u64() % 100));
                 if is_joining() {
-                    return self.cluster.cut_power(writer);
+                    return self.cut_writer(sqlite);
                 }
                 self.cluster.wait_for_members(&[0, 1])?;
             },
         }
+    }
+
+    /// Cuts the writer's power. PostgreSQL outlives the cut, and must not acknowledge a commit that has failed. SQLite
+    /// would, because `unlink` reports no error of ext4's journal. So it dies with the machine.
+    fn cut_writer(&mut self, sqlite: &Inserter) -> Result<()> {
+        self.cluster.stop_node(self.writer);
+        sqlite.kill()?;
+        self.cluster.cut_power(self.writer)
     }
 
     fn wait_for_commits(&self, clients: &[Inserter]) -> Result<()> {

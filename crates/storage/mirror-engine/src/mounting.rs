@@ -73,9 +73,11 @@ fn detach(folder: &Path) {
     }
 }
 
+/// Mounts with `dirsync`, so that a change of a folder is on all copies when its system call returns. By default, SQLite
+/// commits by deleting its journal, and does not sync the folder. A failover would otherwise roll that commit back.
 fn mount_ext4(device: &Path, point: &Path) -> io::Result<()> {
     selinux::mount_with_label(selinux::is_enabled(), |options| {
-        rustix::mount::mount(device, point, "ext4", MountFlags::NODEV, options)
+        rustix::mount::mount(device, point, "ext4", MountFlags::NODEV | MountFlags::DIRSYNC, options)
     })
     .doing("mount the volume")
 }
