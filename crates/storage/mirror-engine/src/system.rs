@@ -1,4 +1,5 @@
-//! The system calls that have no safe form: the ioctls of loop devices and of trimming, and waiting for a signal.
+//! The system calls that have no safe form: the ioctls of loop devices and of trimming, mapping memory, and waiting
+//! for a signal.
 //!
 //! Rejected: the program `losetup`. It cannot reach a file in another mount namespace, and it leaks the device if its
 //! caller dies before the mount.
@@ -11,6 +12,8 @@ use std::mem::MaybeUninit;
 use std::os::fd::AsRawFd as _;
 use std::path::PathBuf;
 
+use rustix::mm::{Advice, MapFlags, ProtFlags};
+
 /// From `linux/loop.h`.
 const LOOP_SET_CAPACITY: libc::Ioctl = 0x4C07;
 const LOOP_CONFIGURE: libc::Ioctl = 0x4C0A;
@@ -21,6 +24,8 @@ const LO_FLAGS_AUTOCLEAR: u32 = 4;
 const LO_FLAGS_DIRECT_IO: u32 = 16;
 /// Another process can take a free loop device first.
 const ATTACH_ATTEMPTS_MAX: usize = 64;
+/// The size of a transparent huge page where ordinary pages have 4 KiB.
+const HUGE_PAGE_BYTES: usize = 2 << 20;
 
 /// `struct loop_config`, with the unused fields of `struct loop_info64` as padding.
 #[repr(C)]
@@ -84,6 +89,27 @@ pub(crate) fn trim(folder: &File, offset: u64, length: u64) -> io::Result<()> {
     let mut range = [offset, length, 0];
     // SAFETY: the argument has the layout and the size that the kernel reads and writes.
     checked(unsafe { libc::ioctl(folder.as_raw_fd(), FITRIM, &raw mut range) }).map(drop)
+}
+
+/// Returns memory that is never freed: one huge page if the kernel grants one, and otherwise ordinary pages.
+///
+/// It allows huge pages only during the call. They would inflate the stacks and the heap of an engine, which are locked.
+pub(crate) fn map_huge_page() -> io::Result<&'static mut [u8]> {
+    // Twice the size holds an aligned page. The rest is never touched, so it takes no memory.
+    let (length, access) = (2 * HUGE_PAGE_BYTES, ProtFlags::READ | ProtFlags::WRITE);
+    // SAFETY: the mapping is new, filled with zeros, and never removed. The advice does not change its content.
+    let mapping = unsafe {
+        let address = rustix::mm::mmap_anonymous(std::ptr::null_mut(), length, access, MapFlags::PRIVATE)?;
+        let _ = rustix::mm::madvise(address, length, Advice::LinuxHugepage);
+        std::slice::from_raw_parts_mut(address.cast::<u8>(), length)
+    };
+    let start = mapping.as_ptr().addr().wrapping_neg() % HUGE_PAGE_BYTES;
+    let page = &mut mapping[start..][..HUGE_PAGE_BYTES];
+    let _ = rustix::thread::disable_transparent_huge_pages(false);
+    // The first write decides the size of the page.
+    page[0] = 1;
+    let _ = rustix::thread::disable_transparent_huge_pages(true);
+    Ok(page)
 }
 
 /// The signals that ask a process to exit.
