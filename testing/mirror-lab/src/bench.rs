@@ -29,6 +29,7 @@ const BLOCK_BYTES: usize = 4_096;
 const PGBENCH_SCALE: &str = "--scale=10";
 /// The ranges of 64 KiB that change during the short absence.
 const CHANGED_RANGES: u64 = 256;
+const SMALL_FILES: u32 = 1_000;
 const WARM_UP_WRITES_PER_MIB: u64 = 4;
 /// The arguments of `tc` that slow the loopback interface to 1 Gbit/s.
 const GIGABIT: &str = "qdisc add dev lo root tbf rate 1gbit burst 256kb latency 5ms";
@@ -91,6 +92,7 @@ pub fn run(folder: &Path, rounds: usize, seconds: u64) -> Result<()> {
                 access_randomly(data, seconds, File::read_exact_at)?,
             );
         }
+        samples.add("small-files-per-s", create_small_files(&mirrored)?);
         sides.reverse();
     }
     // The plain side uses no network, so it is measured again only to stand beside each sample.
@@ -189,6 +191,15 @@ fn write_side_by_side(one: &Path, other: &Path) -> Result<f64> {
         let first = write_sequentially(one, FILE_MIB)?;
         Ok(first.min(second.join().map_err(|_| anyhow!("a writer panicked"))??))
     })
+}
+
+/// Creates files of one block, as unpacking an archive does, and syncs them together at the end.
+fn create_small_files(data: &Path) -> Result<f64> {
+    let (folder, block) = (tempfile::tempdir_in(data)?.keep(), random_bytes(BLOCK_BYTES)?);
+    let began = Instant::now();
+    (0..SMALL_FILES).try_for_each(|number| fs::write(folder.join(number.to_string()), &block))?;
+    rustix::fs::syncfs(File::open(folder)?)?;
+    Ok(f64::from(SMALL_FILES) / began.elapsed().as_secs_f64())
 }
 
 /// Reads or writes single blocks of that file past the page cache, one at a time.

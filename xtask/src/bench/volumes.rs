@@ -67,7 +67,12 @@ const COSTS: [(&str, &str, f64); 2] = [
 type Samples = BTreeMap<String, Vec<f64>>;
 
 /// The other figures: the name of the samples, their description with the unit, and the goal.
-const FIGURES: [(&str, &str, PromisedBound); 8] = [
+const FIGURES: [(&str, &str, PromisedBound); 9] = [
+    (
+        "small-files-per-s",
+        "creation of files of 4 KiB, files/s",
+        PromisedBound::None,
+    ),
     // The link carries 119 MiB/s.
     (
         "gigabit-writes-mib-per-s",
