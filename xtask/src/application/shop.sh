@@ -15,7 +15,7 @@ cat >"$image/www/answer" <<'END'
 if answer=$("$@" 2>&1); then status='200 OK'; else status='503 Service Unavailable'; fi
 printf 'HTTP/1.0 %s\r\nContent-Type: text/plain\r\n\r\n%s\n' "$status" "$answer"
 END
-# With less than `extra`, SQLite does not sync the deletion of its journal, and a power loss can undo a commit.
+# With less than `extra`, SQLite overlooks a failure of its disk while it deletes its journal, which can undo a commit.
 cat >"$image/www/cgi-bin/rows" <<'END'
 #!/bin/sh
 statement="select entry from entries where (select * from pragma_integrity_check) = 'ok'"
