@@ -72,6 +72,7 @@ use crate::driver::{
     TaskLaunch, TaskProgress, TaskSetupError, TaskUsage, WantedVolume,
 };
 use crate::image_check::ImageCheck;
+use crate::process_table::ProcessRow;
 use crate::settings::{AgentRole, AgentSettings};
 use crate::start_queue::{StartPlace, StartQueue};
 use crate::task::{AllocationContext, TaskContext};
@@ -512,6 +513,15 @@ impl TaskDriver for ContainerDrivers {
     }
 
     async fn is_alive(&self, task: &RunningTask) -> bool {
+        let process = self.recorded_process_of(&task.task).await.unwrap_or_default();
+        let is_seen = tokio::task::spawn_blocking(move || {
+            let (pid, id) = process.split_once(' ')?;
+            ProcessRow::read(pid.parse().ok()?).filter(|row| !row.has_exited && row.is_in_container(id))
+        });
+        if matches!(is_seen.await, Ok(Some(_))) {
+            return true;
+        }
+        // The engine's processes may be in another PID namespace.
         let state = self.state_of(&task.task).await.unwrap_or_default();
         matches!(state.split(' ').next(), Some("running" | "paused"))
     }

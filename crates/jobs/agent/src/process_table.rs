@@ -47,7 +47,7 @@ pub(crate) struct ProcessRow {
     /// Its parent.
     pub parent: i32,
     /// All its threads have exited.
-    has_exited: bool,
+    pub has_exited: bool,
     /// Its time in user mode, with that of the children that it has reaped.
     pub user_ticks: u64,
     /// The same in the kernel.
