@@ -172,7 +172,9 @@ impl ProxySetup {
                      server {{ listen 127.0.0.1:{http}; listen 127.0.0.1:{https} ssl; http2 on;
                        ssl_certificate cert.pem; ssl_certificate_key key.pem;
                        location / {{ proxy_pass http://web; proxy_http_version 1.1; proxy_set_header Connection '';
-                         proxy_set_header Host $host; proxy_set_header X-Forwarded-For $remote_addr; }} }}"
+                         proxy_set_header Host $host; proxy_set_header X-Forwarded-For $remote_addr;
+                         proxy_set_header X-Forwarded-Host $host; proxy_set_header X-Forwarded-Port $server_port;
+                         proxy_set_header X-Forwarded-Proto $scheme; proxy_set_header X-Real-IP $remote_addr; }} }}"
                 );
                 command
                     .arg(nginx_program(&self.peers)?)
