@@ -149,7 +149,7 @@ pub(crate) fn mount(folder: &Path) -> io::Result<MountOutcome> {
         sync_folder(&point)?;
     }
     if let Some(space) = status.space {
-        thin_mount::limit(folder, space)?;
+        thin_mount::limit(folder, space.room_bytes, None)?;
     }
     ask(
         folder,

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::buffers::BLOCK_BYTES;
-use crate::control::{Request, ThinSpace, ask};
+use crate::control::{Request, ask};
 use crate::error::Doing as _;
 use crate::{folder, system};
 
@@ -46,21 +46,21 @@ impl MountedRoot {
 
 /// Limits the free space of a mounted volume to the room of its copies. It does not wait for the volume.
 ///
-/// Returns the space that the image takes beyond the volume's files. That grows when files are deleted.
-pub(crate) fn limit(folder: &Path, space: ThinSpace) -> io::Result<i64> {
-    let set = || -> io::Result<i64> {
+/// Returns the bytes that the volume has written to its device. `written_before` is the result of the last call.
+pub(crate) fn limit(folder: &Path, room_bytes: u64, written_before: Option<u64>) -> io::Result<u64> {
+    let set = || -> io::Result<u64> {
         let MountedRoot { root, settings } = MountedRoot::open(folder)?;
         let unwritten = fs::read_to_string(settings.join("delayed_allocation_blocks"))?;
         let unwritten: u64 = unwritten.trim().parse().map_err(io::Error::other)?;
-        // The volume counts unwritten data as used already, but the disks do not.
-        let (volume, room) = (
-            rustix::fs::fstatvfs(&root)?,
-            (space.room_bytes / BLOCK).saturating_sub(unwritten),
-        );
+        let volume = rustix::fs::fstatvfs(&root)?;
+        let written_bytes = (volume.f_blocks - volume.f_bfree).saturating_sub(unwritten) * BLOCK;
+        // The volume counts unwritten data as used already, but the disks do not. Their last measurement may also lack the
+        // newest writes.
+        let unmeasured_bytes = written_before.map_or(0, |before| written_bytes.saturating_sub(before));
+        let room = (room_bytes.saturating_sub(unmeasured_bytes) / BLOCK).saturating_sub(unwritten);
         let reserved = volume.f_bfree.saturating_sub(room).max(RESERVED_BLOCKS_MIN);
         fs::write(settings.join("reserved_clusters"), reserved.to_string())?;
-        let written = (volume.f_blocks - volume.f_bfree).saturating_sub(unwritten);
-        Ok(space.used_bytes.cast_signed() - (written * BLOCK).cast_signed())
+        Ok(written_bytes)
     };
     set().doing("limit the free space of a volume without a size, which needs a writable /sys")
 }
@@ -86,7 +86,8 @@ pub(crate) fn trim(folder: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns true if a trim is worth its cost. `deleted_bytes` is the growth of the result of [`limit`] since the last one.
+/// Returns true if a trim is worth its cost. `deleted_bytes` is the growth, since the last one, of the space that the image
+/// takes beyond the volume's files.
 pub(crate) fn is_trim_due(since_last: Duration, deleted_bytes: i64, room_bytes: u64, lacks_a_copy: bool) -> bool {
     // A copy may be absent because the data does not fit.
     let is_urgent = room_bytes < SHORT_ROOM_BYTES || lacks_a_copy;

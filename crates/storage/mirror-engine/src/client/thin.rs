@@ -39,7 +39,7 @@ impl CopyEngine {
 
     /// Runs until the engine exits.
     async fn limit_and_trim(&self, lacks_a_copy: &AtomicBool) {
-        let (mut trimmed_at, mut least_excess) = (Instant::now(), 0);
+        let (mut trimmed_at, mut least_excess, mut written_before) = (Instant::now(), 0, None);
         // The trim that runs, and the excess before it.
         let mut trim: Option<(JoinHandle<bool>, i64)> = None;
         loop {
@@ -52,9 +52,13 @@ impl CopyEngine {
                 continue;
             };
             let folder = self.folder.clone();
-            let Ok(excess) = task::blocking(move || thin_mount::limit(&folder, space)).await else {
+            let limit = move || thin_mount::limit(&folder, space.room_bytes, written_before);
+            let Ok(written_bytes) = task::blocking(limit).await else {
                 continue;
             };
+            written_before = Some(written_bytes);
+            // The space that the image takes beyond the volume's files grows when files are deleted.
+            let excess = space.used_bytes.cast_signed() - written_bytes.cast_signed();
             least_excess = least_excess.min(excess);
             let (deleted_bytes, lacks_a_copy) = (excess - least_excess, lacks_a_copy.load(Ordering::Relaxed));
             if let Some((ended, before)) = trim.take_if(|(trim, _)| trim.is_finished()) {
