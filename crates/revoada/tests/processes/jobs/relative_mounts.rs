@@ -58,7 +58,6 @@ services:
     environment: {{VERSION: '{version}'}}
     stop_signal: SIGKILL
     volumes: [{volumes}]
-    deploy: {{update_config: {{monitor: 1s}}}}
     x-revoada: {{image_volumes: discard}}
 "
         );

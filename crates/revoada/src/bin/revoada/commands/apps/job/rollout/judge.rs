@@ -1,8 +1,8 @@
 //! Decides whether a rollout is over, from one look at the cluster after another.
 //!
 //! A successful deployment is not enough. Global services and batch jobs have none, and the one of an unchanged job may be weeks
-//! old. So each replica also has to work, without a restart, while the command watches it. The exception is one that its node has
-//! watched already, and that has never restarted.
+//! old. So each replica also has to work, without a restart, while the command watches it. The exception is one that has passed the
+//! version's deployment, and has never restarted.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -76,6 +76,8 @@ struct WatchedReplica {
     restarts: u64,
     condition: ReplicaCondition,
     since: Instant,
+    /// It needs no further watching while it works.
+    has_passed: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -102,6 +104,15 @@ impl ReplicaCondition {
 
 fn restarts_of(allocation: &Allocation) -> u64 {
     allocation.task_states.values().map(|task| task.restarts).sum()
+}
+
+/// Returns the time that a replica may take to stop its tasks.
+fn longest_stop(group: &TaskGroup) -> Duration {
+    let of_tasks = group
+        .tasks
+        .iter()
+        .map(|task| task.shutdown_delay.saturating_add(task.kill_timeout));
+    Duration::from_nanos(of_tasks.max().unwrap_or(0))
 }
 
 fn has_checks(group: &TaskGroup) -> bool {
@@ -144,15 +155,28 @@ impl RolloutJudge {
         snapshot.wanted().filter(move |one| one.job_version == version)
     }
 
+    /// Returns true if the version's deployment has found a replica healthy. A global service is in no deployment, and neither is
+    /// the later replacement of a failed or moved replica. Their nodes watch them more briefly, or not again.
+    fn has_passed(&self, allocation: &Allocation, snapshot: &RolloutSnapshot) -> bool {
+        let is_predecessor = |one: &Allocation| one.next_allocation == allocation.id && one.job_version == self.version;
+        allocation.healthy() == Some(true)
+            && snapshot.deployment_is(&["running", "successful"])
+            && !self.job.is_per_node(&allocation.task_group)
+            && !snapshot.allocations.iter().any(is_predecessor)
+    }
+
     fn observe(&mut self, snapshot: &RolloutSnapshot, now: Instant) {
         for allocation in self.current(snapshot) {
             let (restarts, condition) = (restarts_of(allocation), ReplicaCondition::of(allocation));
+            let has_passed = self.options.keeps_secrets && restarts == 0 && self.has_passed(allocation, snapshot);
             let known = self.replicas.entry(allocation.id.clone()).or_insert(WatchedReplica {
                 earlier_restarts: restarts,
                 restarts,
                 condition,
                 since: now,
+                has_passed,
             });
+            known.has_passed = has_passed;
             if (known.restarts, known.condition) != (restarts, condition) {
                 (known.restarts, known.condition, known.since) = (restarts, condition, now);
             }
@@ -181,8 +205,7 @@ impl RolloutJudge {
             .is_some_and(|known| match known.condition {
                 ReplicaCondition::Finished => true,
                 ReplicaCondition::Working if !self.must_finish(&allocation.task_group) => {
-                    let has_passed = allocation.healthy() == Some(true) && known.restarts == 0;
-                    (has_passed && self.options.keeps_secrets) || now - known.since >= Duration::from_nanos(MONITOR_NS)
+                    known.has_passed || now - known.since >= Duration::from_nanos(MONITOR_NS)
                 }
                 _ => false,
             })
@@ -202,14 +225,18 @@ impl RolloutJudge {
             .allocations
             .iter()
             .any(|other| other.next_allocation == allocation.id);
-        let patience = self.job.group(&allocation.task_group).and_then(check_patience_ns);
+        let group = self.job.group(&allocation.task_group);
+        let patience = group
+            .and_then(check_patience_ns)
+            .map_or(CHECK_LIMIT, Duration::from_nanos);
         let limit = match known.condition {
             ReplicaCondition::Finished => return false,
             // During a deployment, its node's verdict comes first.
             _ if self.crashes(allocation) >= crashes_max(is_first) + u64::from(snapshot.is_deploying()) => return true,
             ReplicaCondition::Failed => SCHEDULER_GRACE,
             _ if allocation.healthy() == Some(false) && !self.options.is_unchanged => return true,
-            ReplicaCondition::Unready if !snapshot.is_deploying() => patience.map_or(CHECK_LIMIT, Duration::from_nanos),
+            // A replica that restarts for a new secret is also unready while it stops.
+            ReplicaCondition::Unready if !snapshot.is_deploying() => patience + group.map_or_default(longest_stop),
             _ => return false,
         };
         now - known.since >= limit
@@ -349,6 +376,7 @@ fn obstacles(snapshot: &RolloutSnapshot) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use revoada_scheduler::rollout_rules::START_LIMIT_NS;
     use serde_json::{Value, json};
 
     use super::*;
@@ -428,6 +456,35 @@ mod tests {
         assert_eq!(first_verdict(1, Some(true), true), "Pending");
         assert_eq!(first_verdict(0, None, true), "Pending");
         assert_eq!(first_verdict(0, Some(true), false), "Pending");
+    }
+
+    #[test]
+    fn the_replacement_of_a_failed_replica_is_watched_although_its_node_has_found_it_healthy() {
+        let after_failure = snapshot("failed", "running", 0, Some(true));
+        assert_eq!(JudgeBench::new(true, &json!({})).at(0, &after_failure), "Pending");
+
+        let mut look = snapshot("successful", "running", 0, Some(true));
+        look.allocations
+            .extend(snapshot("", "failed", 0, Some(true)).allocations);
+        (look.allocations[1].id, look.allocations[1].next_allocation) = ("b".to_owned(), "a".to_owned());
+        let mut bench = JudgeBench::new(true, &json!({}));
+        assert_eq!([0, 5].map(|second| bench.at(second, &look)), ["Pending", "Healthy"]);
+    }
+
+    #[test]
+    fn a_replica_may_be_unready_for_as_long_as_it_may_take_to_stop() {
+        let (mut bench, mut look) = (
+            JudgeBench::new(true, &json!({})),
+            snapshot("successful", "running", 0, Some(true)),
+        );
+        let group = json!({
+            "Name": "web", "Count": 1, "Update": {"HealthyDeadline": START_LIMIT_NS + MONITOR_NS},
+            "Tasks": [{"Name": "web", "KillTimeout": 10_000_000_000_u64}],
+        });
+        bench.0.job = JobDocument::parse(json!({"ID": "shop", "TaskGroups": [group]})).unwrap();
+        look.allocations[0].ready = Some(false);
+        assert_eq!([0, 14].map(|second| bench.at(second, &look)), ["Pending"; 2]);
+        assert_eq!(bench.at(15, &look), "web[0] on n1: its health check does not pass");
     }
 
     #[test]
