@@ -91,8 +91,14 @@ impl ProcessRow {
 
     /// Returns true if it runs inside this container.
     pub fn is_in_container(&self, id: &str) -> bool {
-        id.len() >= CONTAINER_ID_BYTES_MIN
-            && (is_cgroup_of(&self.file("cgroup"), id) || has_marker_of(&self.file("mountinfo"), id))
+        // The machine's own list of mounts has all containers, so it is slow to read.
+        let has_marker = || !self.shares_our_mounts() && has_marker_of(&self.file("mountinfo"), id);
+        id.len() >= CONTAINER_ID_BYTES_MIN && (is_cgroup_of(&self.file("cgroup"), id) || has_marker())
+    }
+
+    fn shares_our_mounts(&self) -> bool {
+        let namespace = |process: &str| fs::read_link(format!("/proc/{process}/ns/mnt")).ok();
+        namespace(&self.stamp.pid.to_string()).is_some_and(|theirs| Some(theirs) == namespace("self"))
     }
 }
 

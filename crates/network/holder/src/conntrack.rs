@@ -8,6 +8,8 @@ use std::net::SocketAddrV4;
 
 use crate::netlink::{self, NetlinkSocket, field, find, nested};
 
+/// The number of entries in this process's network.
+const COUNT_FILE: &str = "/proc/sys/net/netfilter/nf_conntrack_count";
 /// The kind of the request for all entries.
 const GET: u16 = 0x101;
 /// The kind of the request that deletes one.
@@ -68,6 +70,10 @@ impl TrackedFlow {
 /// Deletes the entries that `is_stale` selects, and returns them. The next packet of each is translated like a first one.
 pub(crate) fn forget(socket: &NetlinkSocket, is_stale: &dyn Fn(&TrackedFlow) -> bool) -> io::Result<Vec<TrackedFlow>> {
     let (mut flows, mut tuples) = (Vec::new(), Vec::new());
+    // A dump walks the table of the whole machine, and all holders of a network ask for one at the same time.
+    if std::fs::read(COUNT_FILE).is_ok_and(|count| count == b"0\n") {
+        return Ok(flows);
+    }
     socket.dump(GET, &HEADER, &mut |body| {
         let attributes = body.get(HEADER.len()..).unwrap_or_default();
         if let Some(flow) = TrackedFlow::parse(attributes).filter(is_stale)
