@@ -441,6 +441,17 @@ impl WorkState {
         WorkId::of_bytes(blake3::keyed_hash(&self.seed, &self.drawn.to_le_bytes()).as_bytes())
     }
 
+    /// Returns a new id for an allocation. Its short form is a container's host name, and the C library takes a name of
+    /// digits alone for an IPv4 address (inet_aton(3)).
+    pub(super) fn draw_allocation_id(&mut self) -> WorkId {
+        loop {
+            let id = self.draw();
+            if id.short().contains(char::is_alphabetic) {
+                return id;
+            }
+        }
+    }
+
     /// Writes a record and sets its indexes, unless only those differ from the present one. Returns true if it wrote.
     pub(super) fn put<R: WorkRecord>(&mut self, mut record: R) -> bool {
         let (key, index) = (record.key(), self.index());

@@ -517,7 +517,7 @@ impl JobPass<'_> {
         let deployment = is_newest.then(|| self.join_deployment(&pass.group.name)).flatten();
         let GroupPlacer { ranking, data, .. } = self.placer(pass, &order.version);
         ranking.count(node.id, 1);
-        let (id, group, now_ns) = (self.state.draw(), ranking.group(), self.state.now_ns());
+        let (id, group, now_ns) = (self.state.draw_allocation_id(), ranking.group(), self.state.now_ns());
         let failed = previous.filter(|_| order.is_attempt);
         let history = failed.map(|failed| history_after(group.reschedule_policy.as_ref(), failed, now_ns));
         let ports = self.state.assign_ports(&node.fingerprint.address, &ranking.ports);

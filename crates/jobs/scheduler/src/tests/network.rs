@@ -251,6 +251,18 @@ fn the_host_name_of_a_replica_leads_to_it_unless_a_service_has_that_name() {
 }
 
 #[test]
+fn no_host_name_is_a_number() {
+    let mut bench = SchedulerBench::new(10);
+    // One in 43 random ids begins with eight digits.
+    bench.send(compose("default", "a", &[small_group("web", 300, &json!({}))]));
+    bench.converge();
+    let job = key("a");
+    let names = Vec::from_iter(bench.state.allocations_of_job(&job).map(|one| one.id.short()));
+    assert_eq!(names.len(), 300);
+    assert_eq!(names.iter().find(|name| name.parse::<u32>().is_ok()), None);
+}
+
+#[test]
 fn names_end_at_networks_and_namespaces_and_the_own_project_wins() {
     let mut bench = SchedulerBench::new(1);
     let on = |name: &str, networks: &[&str]| small_group(name, 1, &joining(networks));
