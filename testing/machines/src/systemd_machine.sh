@@ -34,7 +34,10 @@ exec setpriv --pdeathsig KILL nsenter --net="/run/netns/$NETWORK" \
   mkdir -p var/lib/containers mnt/shared media
   mount --bind "$D/containers" var/lib/containers
   mount --bind "$SHARED" mnt/shared
-  mount -t sysfs -o ro sysfs sys
+  mount -t sysfs sysfs sys
+  # A node limits the free space of a thin volume there.
+  mount --bind sys/fs/ext4 sys/fs/ext4
+  mount -o remount,bind,ro sys
   mount -t cgroup2 cgroup2 sys/fs/cgroup
   mount -t tmpfs -o mode=755 tmpfs run
   mount -t tmpfs -o mode=755 tmpfs dev

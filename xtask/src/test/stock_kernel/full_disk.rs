@@ -10,6 +10,7 @@ use crate::application::servers::{self, shell};
 
 /// Leaves the volume 48 MiB beyond the disk's reserve, and lets it take them. The node must go on, and `rm` must bring them back.
 const FILL_BY_VOLUME: &str = r#"
+trap 'echo "failed: $BASH_COMMAND" >&2' ERR
 mib() { echo $(($(stat -f -c "%$1 * %S" /var/lib/revoada) >> 20)); }
 in_db() { revoada exec shop db -- busybox "$@"; }
 room() { echo $(($(in_db stat -f -c %a /data) / 256)); }
@@ -17,7 +18,9 @@ reserve=$(($(mib b) / 20)); reserve=$((reserve < 128 ? 128 : reserve > 2048 ? 20
 node=$(systemctl show --property MainPID --value revoada)
 fallocate -l $(($(mib a) - reserve - 48))M /var/lib/filler
 until [ "$(room)" -le 48 ]; do sleep 1; done
-in_db sh -c 'busybox yes | busybox dd of=/data/large bs=64k; busybox sync /data/large' 2>&1 | grep 'No space left'
+in_db sh -c 'busybox yes | busybox dd of=/data/large bs=64k; busybox sync /data/large' >/run/filled 2>&1 || :
+cat /run/filled
+grep -q 'No space left' /run/filled
 test "$(mib a)" -ge $((reserve / 2))
 revoada volume mirror enable
 in_db rm /data/large
