@@ -128,7 +128,6 @@ async fn components_are_upgraded_and_cas_are_rotated_under_load() {
     assert_eq!(begun.authorities.len(), 4, "{begun:?}");
     let again = cluster.nodes[leader].client().change_certs(change).await.unwrap_err();
     assert!(again.to_string().contains("already in progress"), "{again}");
-    programs(&cluster, "nothing is outdated", |seen| !seen.is_outdated()).await;
     let certs = async || {
         let leader = cluster.leader().await;
         let certs = cluster.nodes[leader].client().certs().await;

@@ -80,10 +80,17 @@ pub async fn started(api: &Api, name: &str, starts: usize) -> Value {
     until(&format!("{name} prints {expected}"), PATIENCE, async || {
         match api.get_text(&format!("{PODS}/{name}-0/log")).await {
             Ok(log) if log == expected => api.get(&format!("{PODS}/{name}-0")).await,
-            log => Err(format!("{log:?} {:?}", warnings(api).await)),
+            log => Err(format!("{log:?} {:?} {:?}", warnings(api).await, marks(api).await)),
         }
     })
     .await
+}
+
+/// Returns the labels and the taints of all nodes.
+async fn marks(api: &Api) -> Result<Vec<String>, String> {
+    let nodes = api.get("/api/v1/nodes").await?;
+    let line = |node: &Value| format!("{} {}", node["metadata"]["labels"], node["spec"]["taints"]);
+    Ok(nodes["items"].as_array().unwrap().iter().map(line).collect())
 }
 
 async fn warnings(api: &Api) -> Result<Vec<String>, String> {
@@ -237,6 +244,12 @@ async fn claims_get_volumes_that_follow_their_pods() {
     let second = node_of(&started(&api, "db", 2).await);
     assert_eq!(copies, BTreeSet::from([first.clone(), second.clone()]));
     cordon(false).await;
+    // The controller that removes the cordon's taint may run on the machine that loses power.
+    until("no node has the taint of a cordon", PATIENCE, async || {
+        let marks = marks(&api).await?.concat();
+        (!marks.contains("unschedulable")).then_some(()).ok_or(marks)
+    })
+    .await;
     labelled(&api, &volume, 2).await;
     reported("its Pod has moved to the other copy");
 
