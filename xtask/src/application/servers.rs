@@ -79,6 +79,12 @@ pub fn wait_for_health(server: &dyn Machine) -> Result<()> {
     shell(server, "until revoada health >/dev/null 2>&1; do sleep 2; done").map(drop)
 }
 
+/// The same for three servers, one of which keeps failing: after four times in ten minutes, it is quarantined for ten more.
+pub fn wait_for_health_without_quarantine(server: &dyn Machine) -> Result<()> {
+    let restore = "for number in 1 2 3; do revoada restore node-$number || true; done";
+    shell(server, &format!("until revoada health; do {restore}; sleep 1; done")).map(drop)
+}
+
 /// Waits until the service `db` runs, and returns the number of its server.
 pub fn server_with_database(server: &dyn Machine) -> Result<usize> {
     let line = shell(server, r"until revoada ps | grep 'db\[0\].* running'; do sleep 2; done")?;

@@ -41,10 +41,6 @@ const LOOK_PAUSE: Duration = Duration::from_secs(10);
 const DATABASE_START: &str =
     "until revoada exec guestbook db -- psql -U postgres -Atc 'select pg_postmaster_start_time()'; do sleep 1; done";
 
-/// Waits for health. A node that fails four times in ten minutes would be quarantined for ten more.
-const HEALTH_WITHOUT_QUARANTINE: &str =
-    "until revoada health; do for number in 1 2 3; do revoada restore node-$number || true; done; sleep 1; done";
-
 /// The servers with the running application.
 struct FailoverLab<'a> {
     wire: &'a Arc<Wire>,
@@ -154,7 +150,7 @@ impl FailoverLab<'_> {
     /// Waits until the copies are in sync and each server has a web replica, as in the tutorial.
     fn settle(&self) -> Result<CopyPlaces> {
         let operator = &self.servers[0];
-        shell(operator, HEALTH_WITHOUT_QUARANTINE)?;
+        servers::wait_for_health_without_quarantine(operator)?;
         shell(operator, "until revoada job rebalance guestbook; do sleep 2; done")?;
         servers::wait_for_health(operator)?;
         let listed: Value = serde_json::from_str(&shell(operator, "revoada volume list -o json")?)?;

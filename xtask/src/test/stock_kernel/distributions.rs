@@ -197,7 +197,7 @@ impl Story<'_, '_> {
         let began = Instant::now();
         let rows = happen(self)
             .and_then(|()| self.writer.wait_for_more())
-            .and_then(|()| servers::wait_for_health(&self.machines[0]))
+            .and_then(|()| servers::wait_for_health_without_quarantine(&self.machines[0]))
             .and_then(|()| self.writer.check_rows())
             .with_context(|| format!("when {name}"))?;
         let outage = self.writer.longest_outage(began);
@@ -239,7 +239,7 @@ impl Story<'_, '_> {
         ensure!(is_orderly, "the machine was reset: {console}");
         self.machines[number].power_on()?;
         self.writer.wait_for_more()?;
-        servers::wait_for_health(&self.machines[number])?;
+        servers::wait_for_health_without_quarantine(&self.machines[number])?;
         let life = self.database_life()?;
         let added: Vec<&str> = life.lines().skip(before.lines().count()).collect();
         let is_clean =
