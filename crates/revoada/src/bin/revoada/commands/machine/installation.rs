@@ -233,7 +233,11 @@ mod tests {
         assert_eq!(mode & 0o777, 0o755);
         let unit = fs::read_to_string(root.path().join("usr/lib/systemd/system/revoada.service")).unwrap();
         assert!(unit.contains("\nExecStart=/usr/bin/revoada node "), "{unit}");
-        for name in ["revoada.slice", "libpod-.scope.d/10-revoada.conf"] {
+        for name in [
+            "revoada.slice",
+            "libpod-.scope.d/10-revoada.conf",
+            "docker-.scope.d/10-revoada.conf",
+        ] {
             assert!(installation.unit().with_file_name(name).is_file(), "{name}");
         }
         assert!(files(root.path()).len() > 50);

@@ -24,14 +24,14 @@ const TEMPLATE: &str = include_str!("../../../../../packaging/revoada.service");
 /// The unit that `init` and `join` of the last release have written.
 const FORMER_TEMPLATE: &str = include_str!("../../../../../packaging/revoada-0.8.0.service");
 const PROGRAM: &str = "@PROGRAM@";
+const SCOPES: &str = include_str!("../../../../../packaging/container-scopes.conf");
 /// The files that belong beside the unit, with their content. A folder whose name ends in a dash before the unit's type
 /// has drop-ins for all units with that prefix (systemd.unit(5)).
-const COMPANIONS: [(&str, &str); 2] = [
+const COMPANIONS: [(&str, &str); 3] = [
     ("revoada.slice", include_str!("../../../../../packaging/revoada.slice")),
-    (
-        "libpod-.scope.d/10-revoada.conf",
-        include_str!("../../../../../packaging/podman-scopes.conf"),
-    ),
+    ("libpod-.scope.d/10-revoada.conf", SCOPES),
+    // systemd stops one of Docker's scopes only along with its slice. A service that can be frozen has a slice of its own.
+    ("docker-.scope.d/10-revoada.conf", SCOPES),
 ];
 /// This folder exists where systemd runs (sd_booted(3)).
 const SYSTEMD_RUNS: &str = "/run/systemd/system";
