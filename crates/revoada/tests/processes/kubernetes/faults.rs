@@ -102,8 +102,8 @@ async fn ignored_objects_get_an_answer(machines: &Machines, api: &Api) {
 
 async fn a_node_that_cannot_run_pods_is_named(machines: &Machines, api: &Api) {
     shell(machines, 1, "mount --bind /dev/null /usr/lib/cni/ptp");
-    let missing =
-        "node-2 has a problem with cni-plugins: Pods cannot start, because containerd finds no CNI plugin ptp";
+    let missing = "node-2 has a problem with cni-plugins: Pods cannot start, \
+                   because containerd finds no CNI plugin ptp in /usr/lib/cni";
     warns(machines, "cni-plugins", Some(missing)).await;
     shell(machines, 1, "umount /usr/lib/cni/ptp");
     warns(machines, "cni-plugins", None).await;
