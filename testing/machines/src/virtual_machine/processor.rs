@@ -45,7 +45,8 @@ impl Processor {
     pub(super) fn arguments(self) -> [&'static str; 4] {
         match self {
             Self::Kvm => ["-accel", "kvm", "-cpu", "host"],
-            Self::Emulated { .. } => ["-accel", "tcg", "-cpu", "Westmere,vendor=GenuineIntel,+rdrand"],
+            // In Debian 12's QEMU 7.2, `cmpxchg16b` can corrupt the flags. An interrupt right after it then panics the kernel.
+            Self::Emulated { .. } => ["-accel", "tcg", "-cpu", "Westmere,vendor=GenuineIntel,+rdrand,-cx16"],
         }
     }
 
