@@ -19,6 +19,8 @@ pub fn install(target: &Path) -> Result<Result<String, String>> {
     let root = folder.path.join("installed");
     let mut command = folder.cargo(&["install", "--debug", "--locked", "--force", "--path"]);
     command.arg(folder.checkout().join("crates/revoada"));
+    // The workspace optimizes its dependencies, and no variable overrides that.
+    command.args(["--config", r#"profile.dev.package."*".opt-level=0"#]);
     let status = command.arg("--root").arg(&root).status();
     if !status.context("cannot start cargo install")?.success() {
         return Ok(Err("cargo install failed".to_owned()));
