@@ -46,10 +46,10 @@ usage: cargo xtask COMMAND
       Runs the manual's commands, or regenerates the declaration reference.
   bench [--quick] [PART]…
       Benchmarks the profile `dist` and updates docs/benchmarks.md. --quick
-      shortens the runs and saves nothing. PART is writes, five, drills,
-      resources, costs, ingress, steady, kubernetes, network, volumes,
-      floating, failover, idle, daily, simulation, package or build (default:
-      all, then `bench etcd`).
+      shortens the runs, saves nothing and does not fail for speed. PART is
+      writes, five, drills, resources, costs, ingress, steady, kubernetes,
+      network, volumes, floating, failover, idle, daily, simulation, package or
+      build (default: all, then `bench etcd`).
   bench etcd [--rounds N] [--only PREFIX]… [--quick] [-o json]
       Compares three revoada nodes with three etcd members. --only selects the
       cases whose names start with PREFIX, such as put-256.

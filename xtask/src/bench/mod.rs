@@ -130,7 +130,7 @@ impl BenchmarkPlan {
 }
 
 /// Measures the binary that `REVOADA_BIN` names, or the `dist` build. Keeps the results unless the plan is quick, and
-/// tells whether every goal was reached.
+/// tells whether every goal was reached. A quick run is too short to judge speed, so only a fault fails it.
 pub fn run(plan: &BenchmarkPlan) -> Result<bool> {
     let target = cargo::target()?;
     let binary = cargo::binary(&target, cargo::Profile::Dist)?;
@@ -166,7 +166,10 @@ pub fn run(plan: &BenchmarkPlan) -> Result<bool> {
         broken.extend(results.broken);
     }
     let mut rows = measured.iter().flat_map(|part| &part.rows);
-    let kept = rows.all(BenchmarkRow::is_kept) && beside.iter().all(etcd::RatioLine::is_reached);
+    let kept = match plan.quick {
+        true => !rows.any(BenchmarkRow::is_fault),
+        false => rows.all(BenchmarkRow::is_kept) && beside.iter().all(etcd::RatioLine::is_reached),
+    };
     if !plan.quick {
         println!("saved to {}", results::keep(&measured, &beside)?.display());
     }

@@ -52,6 +52,11 @@ impl BenchmarkRow {
         self.promise.is_kept_by(self.measured)
     }
 
+    /// True if the figure counts something that must never happen, such as a lost write, and it happened.
+    pub fn is_fault(&self) -> bool {
+        self.promise == PromisedBound::AtMost(0.0) && !self.is_kept()
+    }
+
     /// The figure as it is kept, but for its day. `part` is the part of the benchmark that measures it.
     pub fn entry(&self, part: &str) -> Value {
         json!({
@@ -265,6 +270,13 @@ mod tests {
         ] {
             assert_eq!(digits(number), text);
         }
+    }
+
+    #[test]
+    fn a_lost_write_is_a_fault_and_a_slow_one_is_not() {
+        let is_fault = |limit, measured| BenchmarkRow::new("", PromisedBound::AtMost(limit), measured, "").is_fault();
+        assert!(is_fault(0.0, 1.0));
+        assert!(!is_fault(0.0, 0.0) && !is_fault(400.0, 407.0));
     }
 
     #[test]

@@ -149,7 +149,7 @@ impl EtcdComparisonPlan {
 }
 
 /// Measures and prints the plan's cases, and keeps the results unless the plan is quick. Tells whether every goal was
-/// reached.
+/// reached. A quick run is too short to judge speed, so it only has to measure.
 pub fn run(plan: &EtcdComparisonPlan) -> Result<bool> {
     let target = cargo::target()?;
     let binary = cargo::binary(&target, cargo::Profile::Dist)?;
@@ -160,7 +160,7 @@ pub fn run(plan: &EtcdComparisonPlan) -> Result<bool> {
         println!("not measured: {}", broken.join(", "));
     }
     let lines: Vec<RatioLine> = compared.iter().flat_map(MeasuredCase::lines).collect();
-    let reached = lines.iter().all(|line| line.is_reached());
+    let reached = plan.quick || lines.iter().all(|line| line.is_reached());
     if !plan.quick {
         let kept = results::keep(&[], &lines)?;
         eprintln!("saved to {}", kept.display());
