@@ -36,6 +36,8 @@ const ODD_PATHS: [&str; 4] = ["/%61", "/b/../a", "/b/%2e%2e/a", "/b/%32"];
 enum StricterCase {
     /// A guarded router matches, and Traefik has preferred an open one of a higher priority.
     GuardStays,
+    /// Traefik's open router has lost to a guarded one of the same path. So it no longer hides the routers of longer paths.
+    OpenRouterIsGone,
     /// The path has `..`, or belongs to another route once it is decoded.
     AmbiguousPath,
     /// Traefik has decoded the path for the service, and the ingress forwards it as it was sent.
@@ -208,8 +210,8 @@ impl SeededRouters {
 
 struct RunningTraefik {
     child: Child,
-    /// The entry points of all routers, and of the guarded ones alone.
-    addresses: [SocketAddr; 2],
+    /// The entry points by name: `all` routers, the `guarded` ones alone, and all `but0`, all `but1` and so on of each domain.
+    addresses: BTreeMap<String, SocketAddr>,
     _folder: tempfile::TempDir,
 }
 
@@ -225,13 +227,18 @@ impl RunningTraefik {
             )
         };
         let mut routers = seeded.routers.clone();
-        for router in routers.values_mut() {
+        let all_but = (0..ROUTERS_PER_DOMAIN).map(|number| format!("but{number}"));
+        let names = ["all", "guarded"].map(str::to_owned).into_iter().chain(all_but);
+        // All are open at once, so that their ports differ.
+        let ports = Vec::from_iter(names.map(|name| (name, free_port())));
+        let addresses = BTreeMap::from_iter(ports.into_iter().map(|(name, (address, _))| (name, address)));
+        for (name, router) in &mut routers {
             let is_guarded = router["middlewares"][0] == "login";
-            router["entryPoints"] = if is_guarded {
-                json!(["all", "guarded"])
-            } else {
-                json!(["all"])
+            let is_served = |entry: &&String| match entry.strip_prefix("but") {
+                Some(number) => !name.ends_with(&format!("r{number}")),
+                None => *entry == "all" || is_guarded,
             };
+            router["entryPoints"] = json!(Vec::from_iter(addresses.keys().filter(is_served)));
         }
         routers.insert(
             "ready".to_owned(),
@@ -241,22 +248,22 @@ impl RunningTraefik {
         let config = json!({"http": {"routers": routers, "middlewares": seeded.middlewares, "services": services}});
         let folder = tempfile::tempdir().unwrap();
         std::fs::write(folder.path().join("routes.yaml"), config.to_string()).unwrap();
-        let addresses = [free_port(), free_port()].map(|(address, _)| address);
         let mut command = Command::new(program);
         command.current_dir(folder.path()).stdin(Stdio::null()).args([
             "--global.checknewversion=false",
             "--global.sendanonymoususage=false",
             "--log.level=FATAL",
             "--providers.file.filename=routes.yaml",
-            &format!("--entrypoints.all.address={}", addresses[0]),
-            &format!("--entrypoints.guarded.address={}", addresses[1]),
         ]);
+        for (name, address) in &addresses {
+            command.arg(format!("--entrypoints.{name}.address={address}"));
+        }
         let traefik = Self {
             child: command.spawn().unwrap(),
             addresses,
             _folder: folder,
         };
-        for address in addresses {
+        for &address in traefik.addresses.values() {
             until("Traefik has its routers", PATIENCE, async || {
                 let request = Request::get("/").header("host", "ready.test").body(Full::default());
                 TcpStream::connect(address).await.is_ok()
@@ -338,19 +345,24 @@ async fn traefik_gives_the_same_answers_except_where_the_manual_is_stricter() {
         }
         let request = random.request(domain);
         let (theirs, ours) = (
-            outcome(traefik.addresses[0], &request).await,
+            outcome(traefik.addresses["all"], &request).await,
             outcome(proxy.http, &request).await,
         );
         if theirs == ours {
             *equal.entry(ours["status"].clone()).or_default() += 1;
             continue;
         }
-        let of_guarded = outcome(traefik.addresses[1], &request).await;
+        let of_guarded = outcome(traefik.addresses["guarded"], &request).await;
         let is_odd = ODD_PATHS.contains(&request.uri().path());
         let choice =
             |facts: &BTreeMap<String, String>| ["status", "x-router", "x-user"].map(|key| facts.get(key).cloned());
         let case = if ours == of_guarded && ours["status"] != "404" {
             StricterCase::GuardStays
+        } else if of_guarded["status"] != "404"
+            && let Some(winner) = theirs.get("x-router").filter(|_| !theirs.contains_key("x-user"))
+            && ours == outcome(traefik.addresses[&format!("but{winner}")], &request).await
+        {
+            StricterCase::OpenRouterIsGone
         } else if is_odd && ours["status"] == "400" {
             StricterCase::AmbiguousPath
         } else if is_odd && [&theirs, &of_guarded].map(choice).contains(&choice(&ours)) && ours["status"] == "200" {
