@@ -63,8 +63,8 @@ pub use listen::{
     ETCD_PATH, EtcdListen, EtcdListenAddress, EtcdRequestHandler, EtcdServes, ListenError, PeerCertificate,
 };
 pub use node::{
-    BOOTSTRAPPED_FILE, ClusterNode, NodeOutcome, REMOVED_FILE, RunningNode, START_LOG_TARGET, declare_planned_start,
-    has_lost_first_data, is_node_entry,
+    BOOTSTRAPPED_FILE, ClusterNode, NodeOutcome, REMOVED_FILE, RunningNode, START_LOG_TARGET, has_lost_first_data,
+    is_node_entry,
 };
 pub use options::NodeOptions;
 pub use page::PageContext;

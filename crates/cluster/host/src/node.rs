@@ -10,6 +10,7 @@ mod page_context;
 #[cfg(test)]
 mod pinned;
 mod retry;
+mod running_mark;
 mod services;
 mod start_log;
 mod trial;
@@ -21,7 +22,6 @@ mod working;
 use futures::future::BoxFuture;
 use std::fs;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::RwLock;
 use revoada_store::locked_file::LockedFile;
@@ -34,6 +34,7 @@ pub use first_start::{BOOTSTRAPPED_FILE, has_lost_first_data};
 pub use folder::is_node_entry;
 use folder::{close_to_others, lock, note_removal};
 use retry::{NodeRetry, ServicesFailure};
+use running_mark::RunningMark;
 use services::NodeServices;
 pub use start_log::START_LOG_TARGET;
 use trial::AlternateStarts;
@@ -45,18 +46,6 @@ use crate::options::NodeOptions;
 
 /// The file in a node's folder that says that the node was removed from its cluster. Its key is refused from then on.
 pub const REMOVED_FILE: &str = "removed";
-
-static IS_PLANNED_START: AtomicBool = AtomicBool::new(false);
-
-/// Declares that a rollout has started this process, so that the downtime before it does not count as flapping.
-#[doc(hidden)]
-pub fn declare_planned_start() {
-    IS_PLANNED_START.store(true, Ordering::Relaxed);
-}
-
-fn is_planned_start() -> bool {
-    IS_PLANNED_START.load(Ordering::Relaxed)
-}
 
 /// Outcome of running a node.
 #[derive(Debug)]
@@ -135,7 +124,11 @@ impl ClusterNode {
                     .unavailable("this node is starting: try again in a moment", Vec::new()),
             ));
             let mut control = ControlSocket::serve(control, slot.clone(), options.listener_origins());
-            let mut reason = NodeStartReason::Started;
+            let mark = RunningMark::set(&options.config.folder);
+            let mut reason = match mark.follows_failure {
+                true => NodeStartReason::Failed,
+                false => NodeStartReason::Planned,
+            };
             let mut retry = NodeRetry::new(&options, &slot);
             let mut starts = AlternateStarts::default();
             let memory = KeptMemory::new();
@@ -178,7 +171,7 @@ impl ClusterNode {
                         break NodeOutcome::NeverBooted(error);
                     }
                 };
-                reason = NodeStartReason::Started;
+                reason = NodeStartReason::Failed;
                 retry.succeeded();
                 starts.succeeded(&services.directory).await;
                 started(services.running.clone());
@@ -210,10 +203,13 @@ impl ClusterNode {
                             Ok(listener) => ControlSocket::serve(listener, slot.clone(), options.listener_origins()),
                             Err(error) => break NodeOutcome::NeverBooted(error),
                         };
-                        reason = NodeStartReason::Redeclared;
+                        reason = NodeStartReason::Planned;
                     }
                 }
             };
+            if matches!(stopped, NodeOutcome::Asked | NodeOutcome::Removed) {
+                mark.clear();
+            }
             control.close().await;
             let socket = options.config.control_socket();
             if let Err(error) = fs::remove_file(&socket) {
@@ -235,19 +231,19 @@ enum ServicesOutcome {
 /// The reason why the services of a node start.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum NodeStartReason {
-    /// Its process has started, or it tries again.
-    Started,
+    /// Its last process has failed, or its services have.
+    Failed,
     /// An operator has made it the only voter, for this reason.
     Recovered(String),
-    /// The declaration has changed.
-    Redeclared,
+    /// It starts for the first time, after a stop on request, or with a changed declaration.
+    Planned,
 }
 
 impl NodeStartReason {
     fn recovery(&self) -> Option<String> {
         match self {
             Self::Recovered(why) => Some(why.clone()),
-            Self::Started | Self::Redeclared => None,
+            Self::Failed | Self::Planned => None,
         }
     }
 }

@@ -165,7 +165,7 @@ pub(crate) fn itself(address: SocketAddr, facts: &NodeFacts, now_ms: u64) -> Nod
     NodeObservation {
         membership: MemberLiveness::Alive,
         since_ms: now_ms,
-        excused: facts.by_operator,
+        excused: facts.is_excused(),
         location: Some(location(address, facts)),
         log_went_back: false,
         lacks_programs: false,
@@ -298,7 +298,7 @@ impl<R: Runtime> RoleDriver<R> {
                         seen => seen,
                     },
                     since_ms: at(lost_since.unwrap_or(peer.since)),
-                    excused: peer.facts.by_operator,
+                    excused: peer.facts.is_excused(),
                     location: (lost_since.is_none() && peer.membership == MemberLiveness::Alive).then_some(location),
                     log_went_back: lost_since.is_some(),
                     lacks_programs: payloads::lacks_any(&peer.facts.programs),

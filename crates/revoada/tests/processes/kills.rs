@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use revoada::attest::{Role, TransitionKind};
+use revoada::core::limits::FLAPPING_LOSSES;
 use revoada::core::roles::{MemberLiveness, NodeState};
 use revoada::store::admin::ClusterStatus;
 
@@ -135,8 +136,13 @@ async fn a_node_that_neither_votes_nor_replicates_takes_writes() {
 
 /// Kills a voter, and returns its name once it is replaced.
 async fn lose(cluster: &mut TestCluster, victim: usize) -> String {
-    let name = cluster.nodes[victim].name().to_owned();
     cluster.nodes[victim].kill();
+    replaced(cluster, victim).await
+}
+
+/// Returns the name of a voter that is down, once it is replaced.
+async fn replaced(cluster: &TestCluster, victim: usize) -> String {
+    let name = cluster.nodes[victim].name().to_owned();
     let is_replaced = |status: &ClusterStatus| {
         let lost = status.nodes.iter().find(|node| node.name == name);
         status.cluster.redundancy.voters_caught_up == 3 && lost.is_some_and(|node| !node.voter)
@@ -163,6 +169,38 @@ async fn nodes_that_an_operator_starts_again_and_again_are_not_flapping() {
         let back = status.nodes.iter().find(|node| node.name == name).unwrap();
         assert_eq!(back.state, NodeState::Active, "{lost:?}");
     }
+}
+
+#[tokio::test]
+async fn orderly_restarts_are_not_flapping_and_kills_are() {
+    let mut cluster = TestCluster::start("cluster-3m-nw", 4).await;
+    let mut stopped = vec![0; cluster.nodes.len()];
+    while stopped.iter().max() < Some(&FLAPPING_LOSSES) {
+        let (followers, _) = cluster.followers_and_workers().await;
+        let victim = followers.into_iter().max_by_key(|node| stopped[*node]).unwrap();
+        stopped[victim] += 1;
+        cluster.nodes[victim].stop().await;
+        replaced(&cluster, victim).await;
+        cluster.nodes[victim].start();
+    }
+    // A quarantined node is not settled.
+    cluster.settled().await;
+    let mut killed = vec![0; cluster.nodes.len()];
+    while killed.iter().max() < Some(&FLAPPING_LOSSES) {
+        let (followers, _) = cluster.followers_and_workers().await;
+        let victim = followers.into_iter().max_by_key(|node| killed[*node]).unwrap();
+        killed[victim] += 1;
+        lose(&mut cluster, victim).await;
+        cluster.nodes[victim].start();
+    }
+    let stays_quarantined = |status: &ClusterStatus| {
+        let mut alive = status
+            .nodes
+            .iter()
+            .filter(|node| node.membership == MemberLiveness::Alive);
+        alive.any(|node| node.state == NodeState::Quarantined)
+    };
+    cluster.seen("it is quarantined", PATIENCE, stays_quarantined).await;
 }
 
 #[tokio::test]

@@ -293,6 +293,8 @@ pub const JOIN_TOKEN_NODES_MAX: usize = 3;
 pub const FLAPPING_LOSSES: usize = 4;
 /// The window in which a node's failures are counted, in milliseconds.
 pub const FLAPPING_WINDOW_MS: u64 = 600_000;
+/// Time after a planned start within which a node's return does not count as the end of a failure, in milliseconds.
+pub const PLANNED_RETURN_MS: u64 = 60_000;
 /// Time that a node quarantined as flapping must stay alive before it is released, in milliseconds.
 pub const QUARANTINE_ALIVE_MS: u64 = 600_000;
 /// The least time between two role changes of one node, in milliseconds. Replacing a failed voter and admitting a node

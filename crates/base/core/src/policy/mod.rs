@@ -67,7 +67,7 @@ pub struct NodeObservation {
     pub membership: MemberLiveness,
     /// Time of that verdict, on the clock that [`plan`] is given as `now_ms`.
     pub since_ms: u64,
-    /// The node reports that an operator started it (start, resume, up), so its failure does not count.
+    /// The node reports that its downtime was planned, or that an operator ended it, so that it does not count.
     pub excused: bool,
     /// The location that it reports, if any.
     pub location: Option<NodeLocation>,

@@ -15,6 +15,7 @@ use revoada_store::locked_file::{LockRefusal, LockedFile};
 use revoada_system::durable_file::{self, FileReaders};
 
 use super::REMOVED_FILE;
+use super::running_mark::RUNNING_FILE;
 use crate::access::ACCESS_FILE;
 use crate::boot::BootError;
 use crate::config::{JobsConfig, NodeConfig};
@@ -61,6 +62,7 @@ const ENTRIES: &[&str] = &[
     PROGRAMS_FOLDER,
     RESTIC_FOLDER,
     REMOVED_FILE,
+    RUNNING_FILE,
     "spool",
     UntrustedMembership::FILE,
 ];

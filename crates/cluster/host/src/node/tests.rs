@@ -443,7 +443,7 @@ async fn an_evicted_node_loses_the_connections_that_it_has() {
     options.config.listen = reserved_address();
     fs::create_dir_all(&options.config.folder).unwrap();
     let slot: ServiceSlot = Arc::new(RwLock::new(Router::new()));
-    let services = NodeServices::boot(&options, &slot, &NodeStartReason::Started, &KeptMemory::new())
+    let services = NodeServices::boot(&options, &slot, &NodeStartReason::Planned, &KeptMemory::new())
         .await
         .unwrap();
     let consensus = services.member.consensus().clone();
@@ -515,7 +515,7 @@ async fn bootstrap(all: &[NodeOptions]) -> Vec<NodeServices> {
     let mut nodes = Vec::new();
     for options in all {
         nodes.push(
-            NodeServices::boot(options, &slot, &NodeStartReason::Started, &KeptMemory::new())
+            NodeServices::boot(options, &slot, &NodeStartReason::Planned, &KeptMemory::new())
                 .await
                 .unwrap(),
         );

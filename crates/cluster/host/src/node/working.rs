@@ -120,7 +120,7 @@ const fn is_on_trial(_folder: &Path) -> bool {
 /// Returns what the node first reports about itself.
 fn first_facts(options: &NodeOptions, node: &OpenedNode, reason: &NodeStartReason) -> NodeFacts {
     let (config, member) = (&options.config, &node.member);
-    let is_planned = *reason == NodeStartReason::Redeclared || super::is_planned_start();
+    let is_planned = *reason == NodeStartReason::Planned;
     let site = config.site(node.cluster_file.initial_members().get(&node.me));
     let etcd_url = config
         .etcd

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use revoada_attest::Digest;
 use revoada_core::declaration::RaftPosition;
+use revoada_core::limits::PLANNED_RETURN_MS;
 use revoada_core::payloads::{self, ProgramSeen};
 
 use crate::addresses::SignedAddress;
@@ -57,10 +58,9 @@ pub struct NodeFacts {
     pub zone: String,
     /// Its rack, or empty.
     pub rack: String,
-    /// An operator caused this start (`up`, `start`, a rollout, a changed declaration), so the failure before it does not
-    /// count.
+    /// An operator caused this start: it was planned, or the node is one of `up`. See [`Self::is_excused`].
     pub by_operator: bool,
-    /// The node has restarted itself for a rollout or a changed declaration, and is not one of `up`.
+    /// The start was planned, and the node is not one of `up`.
     pub restarted_itself: bool,
     /// The node reports that it leads in its term.
     pub leads: bool,
@@ -75,6 +75,13 @@ pub struct NodeFacts {
 }
 
 impl NodeFacts {
+    /// Returns true if a downtime that ends now does not count as flapping. A planned start excuses the downtime before it, but
+    /// not the later ones of the same process, such as those of a loose cable.
+    pub const fn is_excused(&self) -> bool {
+        let is_recent = self.clock_ms.saturating_sub(self.started_ms) < PLANNED_RETURN_MS;
+        self.by_operator && (is_recent || !self.restarted_itself)
+    }
+
     /// Returns the URL of its HTTPS API, given the address that it announces.
     pub fn https_url(&self, announced: SocketAddr) -> Option<String> {
         let mut address = self.https?;
@@ -198,6 +205,25 @@ mod tests {
 
     use super::*;
     use crate::addresses::AddressVersion;
+
+    #[test]
+    fn a_planned_start_excuses_only_the_downtime_before_it() {
+        let excused = |by_operator, restarted_itself| {
+            [0, PLANNED_RETURN_MS].map(|uptime_ms| {
+                let facts = NodeFacts {
+                    by_operator,
+                    restarted_itself,
+                    started_ms: 1_000,
+                    clock_ms: 1_000 + uptime_ms,
+                    ..NodeFacts::default()
+                };
+                facts.is_excused()
+            })
+        };
+        assert_eq!(excused(false, false), [false, false]);
+        assert_eq!(excused(true, true), [true, false]);
+        assert_eq!(excused(true, false), [true, true]);
+    }
 
     #[test]
     fn facts_round_trip_through_key_value_pairs() {

@@ -150,8 +150,8 @@ impl NodeLauncher {
         }
     }
 
-    /// Returns true if the node restarts for a rollout, so that its absence was no failure.
-    pub fn is_child(&self) -> bool {
+    /// Returns true if a parent has started this process, for a rollout.
+    fn is_child(&self) -> bool {
         self.step == Some(LaunchStep::ServeAsChild)
     }
 

@@ -126,9 +126,6 @@ async fn serve(config: NodeConfig, launcher: &NodeLauncher) -> CommandOutcome {
     if node::program_upgrade::fails_trial_at_once(&config.folder).await {
         return launcher.finish(false);
     }
-    if launcher.is_child() {
-        node::declare_planned_start();
-    }
     if failpoints::ENABLED
         && let Some(file) = std::env::var_os(FAILPOINTS)
     {
