@@ -33,6 +33,10 @@ pub(crate) struct RebootSources {
 pub struct RebootObserver {
     pub admin: Arc<dyn ClusterAdmin>,
     pub link: RebootLink,
+    #[cfg_attr(
+        not(any(feature = "jobs", feature = "kubernetes", feature = "content")),
+        expect(dead_code, reason = "a node without these features has no such subsystem")
+    )]
     pub sources: RebootSources,
 }
 
