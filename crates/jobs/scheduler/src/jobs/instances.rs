@@ -11,7 +11,7 @@ use super::pass::JobPass;
 use super::reschedule::history_after;
 use crate::memory::ResourceAmount;
 use crate::placement::ranking::{NodeChoice, NodeQuery, NodeRanking};
-use crate::updates::changes::needs_new_allocations;
+use crate::updates::changes::{needs_new_allocations, needs_trial};
 use crate::volumes::data_claims::{DataPin, GroupData, has_started, volumes_of};
 use crate::volumes::host_paths::HostPathTies;
 use crate::volumes::placement::GroupVolumes;
@@ -229,7 +229,8 @@ impl JobPass<'_> {
     pub fn differs(&self, pass: &mut GroupPass<'_>, allocation: &Allocation) -> bool {
         *pass.differences.entry(allocation.job_version).or_insert_with(|| {
             let old = self.state.version_of(allocation);
-            old.is_none_or(|old| needs_new_allocations(&old.job, &self.version.job, &allocation.group))
+            let (new, group) = (&self.version.job, &allocation.group);
+            old.is_none_or(|old| needs_new_allocations(&old.job, new, group) || needs_trial(&old.job, new, group))
         })
     }
 

@@ -206,6 +206,26 @@ fn a_global_service_tries_a_new_version_on_one_node() {
 }
 
 #[test]
+fn a_global_service_tries_a_new_health_check_on_one_node() {
+    let mut agent = service("agent", "same", 1, &Value::Null);
+    let mut bench = SchedulerBench::new(3);
+    bench.send(project("system", &[agent.clone()]));
+    bench.converge();
+    let check = json!({"Type": "script", "Command": "false"});
+    agent["Tasks"][0]["Services"] = json!([{"Name": "agent", "Provider": "nomad", "Checks": [check]}]);
+    bench.send(project("system", &[agent]));
+    let versions = |bench: &SchedulerBench| {
+        let mut versions = Vec::from_iter(bench.live().iter().map(|one| one.job_version));
+        versions.sort_unstable();
+        versions
+    };
+    bench.start_without_verdicts();
+    assert_eq!(versions(&bench), [0, 0, 1]);
+    bench.converge();
+    assert_eq!(versions(&bench), [1, 1, 1]);
+}
+
+#[test]
 fn a_project_replaces_no_other_kind_of_job_until_that_is_purged() {
     let mut bench = SchedulerBench::new(1);
     let project = || run("api", 1, &json!({"Meta": {META_GROUP_NAMES: "true"}}));

@@ -23,6 +23,21 @@ pub fn needs_new_allocations(old: &JobSpec, new: &JobSpec, group: &str) -> bool 
         || !before.tasks.iter().all(is_kept)
 }
 
+/// Returns true if a global service gets other health checks. It has no deployment that could try them in place, so its
+/// allocations are replaced, on one node first.
+pub(crate) fn needs_trial(old: &JobSpec, new: &JobSpec, group: &str) -> bool {
+    let (Some(before), Some(after)) = (old.group(group), new.group(group)) else {
+        return false;
+    };
+    let is_kept = |task: &TaskSpec| after.tasks.iter().any(|other| is_checked_the_same(task, other));
+    new.is_from_compose() && new.is_per_node(group) && !before.tasks.iter().all(is_kept)
+}
+
+fn is_checked_the_same(before: &TaskSpec, after: &TaskSpec) -> bool {
+    let [old, new] = [before, after].map(|task| task.services.iter().flat_map(|service| &service.checks));
+    before.name == after.name && before.meta.image_check == after.meta.image_check && old.eq(new)
+}
+
 fn runs_the_same(before: &TaskSpec, after: &TaskSpec) -> bool {
     before.name == after.name
         && before.driver == after.driver
