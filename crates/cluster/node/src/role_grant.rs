@@ -31,6 +31,13 @@ pub(crate) enum RoleRequestAnswer {
     },
 }
 
+impl RoleRequestAnswer {
+    /// Returns true if the node that was asked had lost the lead, and has changed nothing.
+    pub fn is_from_former_leader(&self) -> bool {
+        matches!(self, Self::Refused { why, .. } if *why == StepError::Deposed.to_string())
+    }
+}
+
 #[derive(Serialize, Deserialize, Clone, Copy)]
 pub(crate) enum RefusalKind {
     Unknown,
@@ -124,7 +131,7 @@ async fn answer<R: Runtime, F: Future<Output = Result<Option<u64>, GrantError>>>
     if !driver.consensus.view().leads {
         return RoleRequestAnswer::Refused {
             kind: RefusalKind::Unavailable,
-            why: "this node is no longer the leader".to_owned(),
+            why: StepError::Deposed.to_string(),
         };
     }
     let refused = |kind, why| RoleRequestAnswer::Refused { kind, why };

@@ -1,5 +1,7 @@
 //! Requests of an operator, as a caller that waits for them sees them.
 
+use std::cell::Cell;
+
 use revoada::core::error::ErrorKind;
 use revoada::core::roles::NodeState;
 use revoada::store::admin::{ClusterStatus, QuorumState, RoleRequest};
@@ -170,6 +172,31 @@ async fn a_role_request_reports_why_the_desired_topology_is_unreachable() {
         .unwrap();
     assert!(granted.done && granted.already.is_some(), "{granted:?}");
     assert!(!granted.why.is_empty(), "{granted:?}");
+}
+
+#[tokio::test]
+async fn a_role_request_succeeds_while_the_leader_hands_over() {
+    let cluster = TestCluster::start_steady("cluster-3m-nw", 5).await;
+    let (followers, workers) = cluster.followers_and_workers().await;
+    let (leader, other) = (&cluster.nodes[cluster.leader().await], &cluster.nodes[followers[0]]);
+    let client = cluster.nodes[workers[0]].client();
+    let is_drained = Cell::new(false);
+    let drain = async {
+        client
+            .request_role(leader.name(), RoleRequest::Drain, true)
+            .await
+            .unwrap();
+        is_drained.set(true);
+    };
+    let repeat = async || {
+        while !is_drained.get() {
+            client
+                .request_role(other.name(), RoleRequest::Restore, false)
+                .await
+                .unwrap();
+        }
+    };
+    tokio::join!(drain, repeat(), repeat(), repeat());
 }
 
 #[tokio::test]

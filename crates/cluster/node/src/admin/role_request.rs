@@ -40,6 +40,20 @@ const fn departure_of(role_request: RoleRequest) -> Option<Departure> {
     }
 }
 
+/// Repeats a request that has reached a former leader. Another request may just have made it hand over.
+async fn follow_leader<R: Runtime, F: Future<Output = Result<RoleRequestAnswer, AdminError>>>(
+    attempt: impl Fn() -> F,
+) -> Result<RoleRequestAnswer, AdminError> {
+    let deadline = InstantOf::<R>::now() + Duration::from_millis(limits::WRITE_TIMEOUT_MS);
+    loop {
+        let answer = attempt().await?;
+        if !answer.is_from_former_leader() || InstantOf::<R>::now() >= deadline {
+            return Ok(answer);
+        }
+        R::sleep(Duration::from_millis(limits::ROLE_REQUEST_POLL_MS)).await;
+    }
+}
+
 impl<R: Runtime> NodeAdmin<R> {
     /// Requests the change for `user`, whom its blocks then name.
     pub(super) async fn request_role(
@@ -106,15 +120,18 @@ impl<R: Runtime> NodeAdmin<R> {
         role_request: RoleRequest,
         user: Option<String>,
     ) -> Result<RoleRequestAnswer, AdminError> {
-        let asked = ForwardedRoleRequest {
-            node,
-            role_request,
-            user,
+        let attempt = || async {
+            let asked = ForwardedRoleRequest {
+                node,
+                role_request,
+                user: user.clone(),
+            };
+            match self.ask_other_leader(ROLE_REQUEST, forwarding::encode(&asked)?).await? {
+                Some(answer) => Ok(answer),
+                None => Ok(self.decide_role(asked).await),
+            }
         };
-        match self.ask_other_leader(ROLE_REQUEST, forwarding::encode(&asked)?).await? {
-            Some(answer) => Ok(answer),
-            None => Ok(self.decide_role(asked).await),
-        }
+        follow_leader::<R, _>(attempt).await
     }
 
     async fn ask_to_depart(
@@ -125,10 +142,15 @@ impl<R: Runtime> NodeAdmin<R> {
     ) -> Result<RoleRequestAnswer, AdminError> {
         let asked = ForwardedDeparture { node, departure, user };
         let body = forwarding::encode(&asked)?;
-        match self.ask_other_leader_within(DEPART, body, DECISION_MAX).await? {
-            Some(answer) => Ok(answer),
-            None => Ok(departure::decide(&self.driver, &self.subsystems, node, departure, asked.user).await),
-        }
+        let attempt = || async {
+            match self.ask_other_leader_within(DEPART, body.clone(), DECISION_MAX).await? {
+                Some(answer) => Ok(answer),
+                None => {
+                    Ok(departure::decide(&self.driver, &self.subsystems, node, departure, asked.user.clone()).await)
+                }
+            }
+        };
+        follow_leader::<R, _>(attempt).await
     }
 
     /// Decides about a plain request.
